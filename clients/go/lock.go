@@ -9,6 +9,7 @@ import (
 	"log"
 	"net/http"
 	"net/url"
+	"os"
 	"sync"
 	"time"
 )
@@ -92,6 +93,7 @@ func (c *Client) joinQueue(ctx context.Context, name string, options LockOptions
 		return nil, fmt.Errorf("althing: %w", err)
 	}
 	body := map[string]any{"name": name, "kind": firstOf(options.Kind, "consensus"), "wait": false, "request_id": hex.EncodeToString(requestID)}
+	body["label"] = processLabel()
 	if options.TTL != 0 {
 		body["ttl_seconds"] = int64((options.TTL + time.Second - 1) / time.Second)
 	}
@@ -124,6 +126,16 @@ func (c *Client) joinQueue(ctx context.Context, name string, options LockOptions
 	lock := &Lock{client: c, entry: entry{name, joined.Lease, joined.Fence}, key: joined.Key, ttl: time.Duration(joined.TTLSeconds) * time.Second}
 	lock.confirm(joined, sent)
 	return lock, nil
+}
+
+// processLabel names this process in listings. Its parts are cut to fit the server's limit of 256 bytes.
+func processLabel() string {
+	host, err := os.Hostname()
+	if err != nil {
+		host = "unknown"
+	}
+	user := firstOf(os.Getenv("USER"), os.Getenv("USERNAME"), fmt.Sprint("uid ", os.Getuid()))
+	return fmt.Sprintf("%.24s@%.64s, pid %d", user, host, os.Getpid())
 }
 
 // Fence grows from holder to holder. A resource that refuses fences below the highest that it has seen is safe from a paused holder.

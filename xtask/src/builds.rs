@@ -40,6 +40,7 @@ pub struct Program {
 
 pub const ALTHING: Program = Program { build: Build::Development, file: "althing" };
 pub const E2E: Program = Program { build: Build::Development, file: "e2e" };
+pub const SHOP: Program = Program { build: Build::Shop, file: "shop" };
 pub const BENCH: Program = Program::harness("bench");
 pub const NEMESIS: Program = Program::harness("nemesis");
 pub const PLANTED_SERVER: Program = Program::harness("planted-server");

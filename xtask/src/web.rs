@@ -6,12 +6,15 @@ use std::process::Command;
 
 use anyhow::ensure;
 
-use crate::builds::ALTHING;
+use crate::builds::{ALTHING, SHOP};
 use crate::command::{root, run};
 use crate::needs;
 
 /// The browser test that is short enough for the gate, below `web/tests`.
 const SMOKE_TEST: &str = "dashboard/smoke.test.js";
+
+/// It needs the example shop, so it is not among the `*.test.js` files.
+const CONSOLE_TEST: &str = "dashboard/console.shop.js";
 
 /// In `node_modules`: a copy of the lock file that it was installed from.
 const INSTALLED_LOCK: &str = "node_modules/.installed-lock.json";
@@ -41,7 +44,15 @@ pub fn smoke_test() -> anyhow::Result<()> {
     run_tests(&[directory().join("tests").join(SMOKE_TEST)])
 }
 
-/// Runs all browser tests against the development build.
+/// Has an operator find and mend the stuck work of the example shop.
+///
+/// # Errors
+/// As [`smoke_test`].
+pub fn console_test() -> anyhow::Result<()> {
+    run_tests(&[directory().join("tests").join(CONSOLE_TEST)])
+}
+
+/// Runs all other browser tests against the development build.
 ///
 /// # Errors
 /// As [`smoke_test`].
@@ -69,7 +80,7 @@ fn run_tests(files: &[PathBuf]) -> anyhow::Result<()> {
     install_packages()?;
     let mut node = Command::new("node");
     node.args(["--test", "--test-concurrency=1", "--test-reporter=spec"]).args(files);
-    run(node.env("ALTHING", ALTHING.path()))
+    run(node.env("ALTHING", ALTHING.path()).env("SHOP", SHOP.path()))
 }
 
 fn install_packages() -> anyhow::Result<()> {

@@ -4,6 +4,7 @@ mod acquire;
 mod candidate;
 mod entry;
 mod held;
+mod label;
 
 pub use acquire::{Acquire, LockKind};
 pub use held::Lock;

@@ -59,7 +59,7 @@ pub const ACTIONS: &[Action] = &[
 const REPLICA_STOP_TIME: Duration = Duration::from_millis(2_500);
 
 /// Commands that change nothing. Under faults they may fail, but must end.
-const INSPECTIONS: [&str; 8] = [
+const INSPECTIONS: [&str; 9] = [
     "doctor",
     "status",
     "members list",
@@ -68,6 +68,7 @@ const INSPECTIONS: [&str; 8] = [
     "locks",
     "tx list",
     "service list",
+    "work list",
 ];
 
 pub fn find(name: &str) -> Option<&'static Action> {

@@ -1,4 +1,4 @@
-//! A lock changes hands in order, until one holder hangs with a live lease, and the next freezes with its lease.
+//! A lock changes hands in order, except that two holders hang with live leases, and one freezes with its lease.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -13,8 +13,8 @@ use crate::net;
 const KINDS: [&str; 4] = ["consensus", "ticket", "write", "semaphore"];
 const HOLDING_MS: [u64; 3] = [1, 20, 500];
 const QUEUE_LENGTH: usize = 24;
-/// The place of the holder that hangs.
-const HUNG: usize = 12;
+/// The places of the holders that hang: one with a crowd behind it, and one with few waiters after quick hand-overs.
+const HUNG: [usize; 2] = [0, 20];
 const LONG_TTL_SECONDS: u64 = 3_600;
 const MIN_HOLD: Duration = Duration::from_secs(8);
 
@@ -43,7 +43,7 @@ pub fn check(admin: &Client, members: &[SocketAddr], seed: u64) -> anyhow::Resul
             "the last waiter has a wrong place"
         );
         std::thread::sleep(holding);
-        if turn == HUNG {
+        if HUNG.contains(&turn) {
             diagnose_and_break(admin, member(0), entry, last)?;
         } else {
             ensure!(on(member(turn + 1), "release", entry)?["was"] == "held", "{entry} has lost the lock");
@@ -64,7 +64,7 @@ pub fn check(admin: &Client, members: &[SocketAddr], seed: u64) -> anyhow::Resul
         "a least holding time of {MIN_HOLD:?} ended after {kept:?}"
     );
     on(member(2), "release", &next)?;
-    Ok(format!("{QUEUE_LENGTH} {kind} locks in order, past a hung holder and a frozen one"))
+    Ok(format!("{QUEUE_LENGTH} {kind} locks in order, past two hung holders and a frozen one"))
 }
 
 fn diagnose_and_break(
@@ -79,7 +79,15 @@ fn diagnose_and_break(
         ensure!(admin.output("doctor --json")?.contains(&words), "doctor does not name the hung holder");
         Ok(())
     })?;
-    admin.run("locks break stock")?;
+    let name = format!("lock/default/stock@{}", holder["fence"]);
+    eventually(|| {
+        on(member, "wait", waiter)?;
+        let listing = net::json(member, "GET /althing/v1/work?kind=lock&prefix=stock", &Value::Null)?;
+        let work = &listing["work"][0];
+        ensure!(work["name"] == name && work["state"] == "stuck", "{name} is not listed as stuck: {listing}");
+        Ok(())
+    })?;
+    admin.run(&format!("work break {name} --yes"))?;
     ensure!(on(member, "renew", holder)?["error"] == "lost", "a broken lock was renewed");
     Ok(())
 }

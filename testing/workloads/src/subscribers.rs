@@ -155,7 +155,12 @@ impl Subscribers {
         for cause in ["refuse the outbox's messages", "the outbox is behind", "the outbox has set aside"] {
             ensure!(report.contains(cause), "doctor does not say {cause:?}");
         }
+        let work = self.admin.output("work list --kind delivery")?;
         for (name, fault, _) in SUBSCRIPTIONS {
+            let is_listed = work
+                .lines()
+                .any(|row| row.contains(&format!("/{TOPIC}/{name} ")) && !row.contains(" active "));
+            ensure!(is_listed == (fault != Fault::None), "the open work is wrong about {name}:\n{work}");
             let is_named = report.contains(&format!("{name} of the topic"));
             ensure!(is_named == (fault != Fault::None), "doctor is wrong about {name}");
         }

@@ -1,8 +1,10 @@
 """Locks with fences."""
 
+import getpass
 import logging
 import math
 import os
+import socket
 import threading
 import time
 import uuid
@@ -104,13 +106,22 @@ class Lock:
                 self._client._clean_up(path, self._entry)
 
 
+def _label() -> str:
+    """Names this process in listings. Its parts are cut to fit the server's limit of 256 bytes."""
+    try:
+        user = getpass.getuser()
+    except (ImportError, KeyError, OSError):
+        user = "unknown"
+    return f"{user:.24}@{socket.gethostname():.64}, pid {os.getpid()}".encode(errors="replace").decode()
+
+
 class LockRequest:
     """One caller's way through a lock's queue. Another thread may call `leave` while `acquire` runs."""
 
     def __init__(self, client: Client, name: str, kind: Kind, permits: int | None, ttl: int, min_hold: float, resize: bool) -> None:
         self._client = client
         self._name = name
-        self._body = {"name": name, "kind": kind, "permits": permits, "ttl_seconds": ttl, "wait": False}
+        self._body = {"name": name, "kind": kind, "permits": permits, "ttl_seconds": ttl, "wait": False, "label": _label()}
         if resize:
             self._body["resize"] = True
         if min_hold:

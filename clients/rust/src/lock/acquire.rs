@@ -118,7 +118,7 @@ impl Acquire {
         Acquire { min_hold: Some(min_hold), ..self }
     }
 
-    /// Names the holder in `althing locks`.
+    /// Names the holder in `althing locks`. The default has the user, the host and the process id.
     pub fn label(self, label: impl Into<String>) -> Acquire {
         Acquire { label: Some(label.into()), ..self }
     }
@@ -254,6 +254,7 @@ impl Joining {
             LockKind::Semaphore { permits } => ("semaphore", Some(permits)),
         };
         let id = random_id();
+        let label = label.unwrap_or_else(super::label::of_process);
         let mut body = json!({
             "name": name, "request_id": id, "kind": kind, "permits": permits,
             "ttl_seconds": whole_seconds(ttl), "label": label, "wait": false,

@@ -113,7 +113,7 @@ impl Transaction {
     }
 
     /// The calls whose turn it is, due or not.
-    fn pending(&self) -> Vec<Target> {
+    pub fn pending(&self) -> Vec<Target> {
         let indexes = 0..self.branches.len();
         let mut targets: Vec<Target> = match self.status {
             Status::Prepared if self.trans_type == TransType::Msg => vec![Target::CheckBack],

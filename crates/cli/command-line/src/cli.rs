@@ -91,6 +91,9 @@ pub enum Command {
     },
     /// Diagnose the cluster and this machine, and suggest fixes
     Doctor(doctor::DoctorArgs),
+    /// List and mend open locks, transactions, sagas and deliveries
+    #[command(subcommand)]
+    Work(crate::work::WorkCommand),
     /// List traces, or show one with its critical path
     Trace(crate::trace::TraceArgs),
     /// List, add, remove, promote, update and drain cluster members
@@ -145,6 +148,8 @@ pub enum Command {
     Snapshot(import::SnapshotCommand),
     /// Rebuild a cluster from one survivor after losing quorum
     RepairQuorum(repair::RepairArgs),
+    /// Show an idea such as Paxos or a failover in the terminal
+    Demo(crate::demo::DemoArgs),
     /// Test a protocol in the deterministic fault simulator
     Sim(sim_cli::SimArgs),
     /// Watch and break the simulator's protocols in a browser
@@ -257,7 +262,7 @@ pub fn refuse_misplaced_options(matches: &ArgMatches) -> Result<(), Failure> {
 fn uses(command: &str, option: &Arg) -> bool {
     let option = option.get_id().as_str();
     match command {
-        "serve" | "init" | "dev" | "repair-quorum" | "lab" | "help" | "completions" | "man"
+        "serve" | "init" | "dev" | "repair-quorum" | "demo" | "lab" | "help" | "completions" | "man"
         | "lock-watchdog" => false,
         "deploy" => matches!(option, "user" | "password" | "cert" | "client-key"),
         "sim" | "version" => option == "json",

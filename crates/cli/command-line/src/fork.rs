@@ -41,7 +41,7 @@ pub struct ResumeArgs {
     /// Undo every branch
     #[arg(long, group = "action")]
     rollback: bool,
-    /// End it without calling anybody
+    /// Abandon it: nobody is called, and nothing is completed or undone
     #[arg(long, group = "action")]
     forget: bool,
     /// Go on as if nothing was lost; a time-out may then undo what has been completed
@@ -129,6 +129,7 @@ async fn resume(client: &Client, status: &ForkStatus, args: &ResumeArgs) -> Outc
             .next("althing fork list"));
     }
     names.retain(|name| args.all || args.names.contains(name));
+    let done = if args.forget { "forgotten" } else { "resumed" };
     let mut total = ResumeReport::default();
     for names in names.chunks(RESUMED_MAX) {
         let fork = status.fork.as_ref().ok_or_else(|| {
@@ -138,15 +139,18 @@ async fn resume(client: &Client, status: &ForkStatus, args: &ResumeArgs) -> Outc
         let request = ResumeWork { fork: fork.id.clone(), names: names.to_vec(), action: args.action() };
         let report: ResumeReport = client.api_send(Method::POST, RESUME_PATH, &request).await?;
         if !client.json {
-            show_report(&report)?;
+            show_report(&report, done)?;
         }
         total.resumed.extend(report.resumed);
         total.failed.extend(report.failed);
     }
     let printed = match client.json {
         true => output::json(&serde_json::json!(total))?,
-        false => output::line(format_args!("{} of {} resumed", total.resumed.len(), names.len()))?,
+        false => output::line(format_args!("{} of {} {done}", total.resumed.len(), names.len()))?,
     };
+    if args.forget && !total.resumed.is_empty() {
+        output::warning("forgotten work has ended without a call: nothing was completed or undone");
+    }
     if total.failed.is_empty() {
         let Some(scan) = status.pending_scans.first().filter(|_| args.all) else { return Ok(printed) };
         let what = format!(
@@ -155,11 +159,11 @@ async fn resume(client: &Client, status: &ForkStatus, args: &ResumeArgs) -> Outc
         );
         return Err(Failure::new(what).next("althing fork list"));
     }
-    Err(Failure::new("not everything was resumed").next("ask the services how each has ended, then: althing fork resume NAME --commit, --rollback or --forget"))
+    Err(Failure::new(format_args!("not everything was {done}")).next("ask the services how each has ended, then: althing fork resume NAME --commit, --rollback or --forget"))
 }
 
-fn show_report(report: &ResumeReport) -> Outcome {
-    let resumed = report.resumed.iter().map(|name| format!("{}: resumed", readable(name)));
+fn show_report(report: &ResumeReport, done: &str) -> Outcome {
+    let resumed = report.resumed.iter().map(|name| format!("{}: {done}", readable(name)));
     let failed = report.failed.iter().map(|it| format!("{}: {}", readable(&it.name), readable(&it.reason)));
     output::line(resumed.chain(failed).collect::<Vec<_>>().join("\n"))
 }

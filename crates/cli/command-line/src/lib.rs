@@ -10,6 +10,7 @@ mod automation;
 mod bench;
 mod cli;
 mod client;
+mod demo;
 mod deploy;
 mod dev;
 mod doctor;
@@ -38,6 +39,7 @@ mod trace;
 mod tx;
 mod upgrade;
 mod version;
+mod work;
 
 use std::process::ExitCode;
 
@@ -113,6 +115,7 @@ fn run(cli: Cli) -> Outcome {
         Command::Automation(args) => block_on(Box::pin(automation::run(&client.client()?, &args))),
         Command::Mirror(command) => block_on(Box::pin(mirror::run(&client.client()?, &command))),
         Command::Fork(command) => block_on(Box::pin(fork::run(&client.client()?, &command))),
+        Command::Work(command) => block_on(Box::pin(work::run(&client.client()?, &command))),
         Command::Upgrade(command) => block_on(Box::pin(upgrade::run(&client.client()?, &command))),
         Command::Service(command) => block_on(Box::pin(service::run(&client.client()?, &command))),
         Command::MoveLeader(args) => block_on(Box::pin(client::move_leader::run(&client.client()?, &args))),
@@ -131,6 +134,7 @@ fn run(cli: Cli) -> Outcome {
         Command::Import(args) => block_on(Box::pin(import::run(&client.client()?, &args))),
         Command::Snapshot(command) => block_on(Box::pin(import::run_snapshot(&client.client()?, &command))),
         Command::RepairQuorum(args) => repair::run(&args),
+        Command::Demo(args) => demo::run(&args),
         Command::Sim(args) => sim_cli::run(&args, client.json),
         Command::Lab(args) => lab::run(&args),
         Command::Bench(args) => bench::run(&client, &args),

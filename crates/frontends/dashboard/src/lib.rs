@@ -12,7 +12,7 @@
 //! - ReadOnly  No route changes stored data.
 //! - NoQuorum  Only the login needs a quorum, so the page still says what is wrong when there is none.
 //!
-//! Not here: the routes of locks, transactions, services, traces and anomalies, which the page calls like any client; and the
+//! Not here: the routes of open work, locks, transactions, services, traces and anomalies, which the page calls like any client; and the
 //! refusal of other sites' requests (`serving::http::SiteGuard`).
 
 mod assets;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_machine::{LeaseId, Need};
 use lock_queue::entry::{self, Hold};
-use service_kit::{Feature, Step, Store, StoreError};
+use service_kit::{Feature, Step, Store, StoreError, cluster_time};
 use serving::Interruption;
 use sim_hooks::reached;
 use tokio::sync::oneshot;
@@ -14,7 +14,7 @@ use trace_spans::Span;
 
 use crate::api::{Acquire, Kind, Standing, State};
 use crate::error::LockError;
-use crate::join::{Join, is_try};
+use crate::join::{Join, Origin, is_try};
 use crate::table::{ENTRIES_MAX, Table};
 use crate::waiting::{self, Context, EntryId};
 use crate::{deadlock, release};
@@ -32,6 +32,7 @@ struct Attempt {
     request: Acquire,
     request_id: String,
     lease: LeaseId,
+    origin: Option<Origin>,
     started: Instant,
     /// What this attempt has written, or may have.
     hold: Option<Hold>,
@@ -40,7 +41,11 @@ struct Attempt {
 }
 
 /// Answers with a grant, or with a place if the request does not want to wait.
-pub(crate) async fn acquire(context: Context, mut request: Acquire) -> Result<Standing, LockError> {
+pub(crate) async fn acquire(
+    context: Context,
+    user: Option<&str>,
+    mut request: Acquire,
+) -> Result<Standing, LockError> {
     validate(&request)?;
     request.min_hold_seconds = request.min_hold_seconds.filter(|seconds| *seconds > 0);
     if request.min_hold_seconds.is_some() && !context.host.has(Feature::LeastHoldingTime) {
@@ -49,8 +54,20 @@ pub(crate) async fn acquire(context: Context, mut request: Acquire) -> Result<St
     }
     let request_id = request.request_id.clone().unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()));
     let lease = request.lease.map_or_else(|| context.table.lease_for(&request_id), |lease| lease.0);
-    let attempt =
-        Attempt { context, request, request_id, lease, started: Instant::now(), hold: None, is_retry: false };
+    let origin = context.host.has(Feature::LockOwners).then(|| Origin {
+        user: user.map(str::to_owned),
+        at_ms: cluster_time::since_epoch().as_millis() as u64,
+    });
+    let attempt = Attempt {
+        context,
+        request,
+        request_id,
+        lease,
+        origin,
+        started: Instant::now(),
+        hold: None,
+        is_retry: false,
+    };
     // A task outlives its client, so that it can leave the queue again.
     let (reply, answer) = oneshot::channel();
     let mut span = Span::child("locks", "acquire", trace_spans::Kind::Internal);
@@ -142,7 +159,13 @@ impl Attempt {
         let key = entry::key(&table.name, self.lease);
         table.store.permit(&[Need::Write(&key, b"")])?;
         table.store.pass_fence_floor().await?;
-        let join = Join { table, request: &self.request, request_id: &self.request_id, lease: self.lease };
+        let join = Join {
+            table,
+            request: &self.request,
+            request_id: &self.request_id,
+            lease: self.lease,
+            origin: self.origin.as_ref(),
+        };
         let Attempt { hold, is_retry, .. } = self;
         let mut may_be_stale = true;
         let plan = |_: &Store| {

@@ -10,18 +10,23 @@
 
 mod acquire;
 pub mod api;
+mod contention;
 mod deadlock;
 mod error;
 mod join;
 mod listing;
 mod min_hold;
 mod openapi;
+mod planted;
 mod release;
 mod routes;
 mod table;
 mod wait_graph;
 mod waiting;
+mod work;
 
 pub use lock_index::PLACES_ANNOUNCED;
 pub use lock_queue::Queue;
+pub use lock_queue::entry::Claim;
 pub use routes::{Locks, PATH};
+pub use work::WORK;

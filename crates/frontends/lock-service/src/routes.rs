@@ -5,6 +5,7 @@ use std::sync::Arc;
 use http::{Request, Response, StatusCode};
 use lock_index::Stall;
 use metrics::Counter;
+use service_kit::work::{WorkCounts, WorkFilter};
 use service_kit::{ApiError, DEFAULT, Host, Identity, Route, json};
 use serving::health::{Condition, Report};
 use serving::http::Body;
@@ -12,10 +13,11 @@ use serving::prometheus::{Collector, Text};
 use serving::routes::{Access, Outcome, handler};
 
 use crate::api::{Acquire, Break, Release, Renew, Standing, State};
+use crate::contention::Contention;
 use crate::error::LockError;
 use crate::table::{Keyspace, Table};
 use crate::waiting::{self, Context, EntryId};
-use crate::{acquire, listing, openapi, release};
+use crate::{acquire, listing, openapi, release, work};
 
 /// Where the API is.
 pub const PATH: &str = "/althing/v1/locks";
@@ -26,12 +28,18 @@ const STALLS_REPORTED_MAX: usize = 10;
 pub struct Locks {
     host: Host,
     deadlocks: Counter,
+    contention: Arc<Contention>,
 }
 
 impl Locks {
-    /// Serves the locks of every etcd keyspace of `host`.
+    /// Serves the locks of every etcd keyspace of `host`, and samples their queues.
     pub fn new(host: &Host) -> Arc<Locks> {
-        Arc::new(Locks { host: host.clone(), deadlocks: Counter::default() })
+        let contention = Arc::<Contention>::default();
+        let state = (contention.clone(), host.clone());
+        host.spawn(serving::supervise("sampling locks", state, |(contention, host)| {
+            contention.keep_sampling(host)
+        }));
+        Arc::new(Locks { host: host.clone(), deadlocks: Counter::default(), contention })
     }
 
     /// The API. A handler checks the caller's rights to the lock's keys.
@@ -47,6 +55,7 @@ impl Locks {
             post("renew", openapi::renew(), handler(self, Locks::renew)),
             post("release", openapi::release(), handler(self, Locks::release)),
             post("break", openapi::break_lock(), handler(self, Locks::break_lock)),
+            work::WORK.route(handler(self, Locks::open_work)),
             Route::fallback(PATH, Access::User, handler(self, Locks::no_route)),
         ]
     }
@@ -60,10 +69,20 @@ impl Locks {
         }))
     }
 
+    async fn open_work(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let keyspace = self.keyspace(&caller, &request)?;
+        let filter = WorkFilter::of(&request);
+        keyspace.store.barrier().await?;
+        let listing = serving::spawn_blocking(move || work::list(&keyspace, &self.contention, &filter));
+        Ok(json::ok(&listing.await.map_err(ApiError::unavailable)??))
+    }
+
     async fn acquire(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
         let keyspace = self.keyspace(&caller, &request)?;
         let request: Acquire = json::read(request.into_body()).await?;
-        let result = acquire::acquire(self.context(Table::new(keyspace, &request.name)?), request).await;
+        let result =
+            acquire::acquire(self.context(Table::new(keyspace, &request.name)?), caller.name(), request)
+                .await;
         self.deadlocks.add(matches!(result, Err(LockError::Deadlock(_))).into());
         Ok(respond(&result?))
     }
@@ -127,7 +146,7 @@ fn respond(standing: &Standing) -> Response<Body> {
 impl Collector for Locks {
     fn report_health(&self, report: &mut Report) {
         for Stall { keyspace, name, fence, waiters, duration } in
-            lock_index::stalls().into_iter().take(STALLS_REPORTED_MAX)
+            self.contention.stalls().into_iter().take(STALLS_REPORTED_MAX)
         {
             let cause = format!(
                 "a lock in keyspace {keyspace} has stopped changing hands: fence {fence} has held it for {} s, and {waiters} wait",
@@ -136,9 +155,15 @@ impl Collector for Locks {
             let advice = format!(
                 "`althing locks --keyspace {keyspace}` shows the holder: restart it, or use `althing locks break`"
             );
-            let condition = Condition::warning("lock_stalled", cause, advice).in_keyspace(&keyspace);
+            let condition = Condition::warning("lock_stalled", cause, advice)
+                .in_keyspace(&keyspace)
+                .about("lock", &keyspace);
             report.add(condition.naming(format!("the lock {name:?}"), self.host.users().is_enabled()));
         }
+    }
+
+    fn count_work(&self, counts: &mut WorkCounts) {
+        self.contention.count(counts);
     }
 
     fn write_metrics(&self, text: &mut Text) {

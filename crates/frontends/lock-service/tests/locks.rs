@@ -287,6 +287,35 @@ async fn locks_belong_to_a_keyspace_and_need_the_right_to_its_keys() {
 }
 
 #[tokio::test]
+async fn open_work_names_the_holder_and_its_break_never_hits_the_next() {
+    let (cluster, api) = start().await;
+    api.acquire(json!({ "name": "secret" })).await;
+    cluster.enable_authentication("ann", "ann/").await;
+    let as_ann = async |method: Method, path: &str, body: &Value| -> Value {
+        let request =
+            Request::builder().method(method).uri(path).header("authorization", "Basic YW5uOmFubg==");
+        let response = api.routes.answer(request.body(full_body(body.to_string())).unwrap()).await;
+        service_kit::json::read(response.into_body()).await.unwrap()
+    };
+    for label in ["web-1", "web-2"] {
+        let request = json!({ "name": "ann/l", "label": label, "wait": false, "ttl_seconds": 3600 });
+        as_ann(Method::POST, &format!("{PATH}/acquire"), &request).await;
+    }
+    let list = async || as_ann(Method::GET, "/althing/v1/work/locks", &Value::Null).await["work"].take();
+
+    let listed = list().await;
+    let [work] = &listed.as_array().unwrap()[..] else { panic!("{listed}") };
+    assert_eq!((&work["owner"], &work["waiting"]), (&json!("web-1, as ann"), &json!(1)));
+    assert!(work["age_ms"].is_u64());
+    for removed in [1, 0] {
+        let action = &work["actions"][0];
+        let answer = as_ann(Method::POST, action["path"].as_str().unwrap(), &action["body"]).await;
+        assert_eq!(answer["removed"].as_array().unwrap().len(), removed);
+        assert_eq!(list().await[0]["owner"], "web-2, as ann");
+    }
+}
+
+#[tokio::test]
 async fn bad_requests_are_refused_and_write_nothing() {
     let (_cluster, api) = start().await;
     let before = api.store.revision();

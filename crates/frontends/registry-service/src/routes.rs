@@ -2,18 +2,24 @@
 
 use std::sync::Arc;
 
+use serving::failures::RequestKind;
 use serving::health::Report;
 use serving::prometheus::{Collector, Text};
-use serving::routes::Route;
+use serving::routes::{Route, handler};
 
 use crate::handle::Registry;
 use crate::rights::Caller;
-use crate::{api, consul, stats, xds};
+use crate::{api, consul, stats, work, xds};
 
 impl Registry {
     /// The routes of a member. A handler checks the caller's rights to the services, nodes and keys that a request names.
     pub fn routes(self: &Arc<Self>) -> Vec<service_kit::Route> {
         self.all_routes()
+    }
+
+    /// The route of [`WORK`](crate::WORK), for a member's client port.
+    pub fn work_route(self: &Arc<Self>) -> service_kit::Route {
+        work::WORK.route(handler(self, work::answer))
     }
 
     /// The routes of an agent, which has no users.
@@ -28,7 +34,12 @@ impl Registry {
 
 impl Collector for Registry {
     fn report_health(&self, report: &mut Report) {
-        self.stats.unserved.report(&self.loaded().unwrap_or_default().catalog, report);
+        if let Some(state) = self.loaded() {
+            self.stats.unserved.report(&state.catalog, report);
+        }
+        self.stats
+            .dns_errors
+            .report(report, &|| (RequestKind::named("DNS queries"), self.stats.dns_queries.get()));
     }
 
     fn write_metrics(&self, text: &mut Text) {

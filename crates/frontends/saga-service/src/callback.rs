@@ -89,6 +89,15 @@ pub(crate) async fn call_subscriber(
     if let Answer::Unknown(error) | Answer::Failure(error) = &answer {
         span.fail(error);
     }
+    if let outbox::Destination::Topic(topic) = &message.destination {
+        span.end_with(|own, _| {
+            // A derived name would cost a digest for each delivery.
+            own.name = match &subscriber.name {
+                Some(name) => [op, topic, "to", name].join(" ").into(),
+                None => [op, topic].join(" ").into(),
+            };
+        });
+    }
     (answer, response.ok().map(|response| response.into_parts().0))
 }
 

@@ -126,6 +126,9 @@ impl Driver {
                 Err(DtmError::UnknownGid) => return,
                 Err(DtmError::InDoubt) => {
                     reached!("a saga is in doubt after a fork");
+                    if let Ok(Some(record)) = self.records.load_local(&gid) {
+                        failures.hold(&record.transaction);
+                    }
                     answers.clear();
                     changed.notified().await;
                     continue;

@@ -1,19 +1,26 @@
-//! The transactions whose calls keep failing, for `doctor`.
+//! The states of the transactions that this member drives, and those whose calls keep failing, for `doctor` and the metrics.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use saga_core::Transaction;
+use saga_core::{Millis, Transaction};
+use service_kit::work::{WorkCounts, WorkKind, WorkState};
 use serving::health::Condition;
 use types::sync::lock;
+
+use crate::{records, work};
 
 /// A service that restarts is back sooner.
 const FAILING_FOR_MAX: Duration = Duration::from_secs(30);
 
 /// By gid.
 #[derive(Default)]
-pub(crate) struct Failing(Mutex<BTreeMap<String, Failure>>);
+pub(crate) struct Failing {
+    failures: Mutex<BTreeMap<String, Failure>>,
+    /// With the time of creation.
+    states: Mutex<BTreeMap<String, (WorkState, Millis)>>,
+}
 
 struct Failure {
     since: Instant,
@@ -21,7 +28,7 @@ struct Failure {
     error: Option<String>,
 }
 
-/// Lists one transaction while its calls fail, and until this is dropped.
+/// Lists one transaction until this is dropped.
 pub(crate) struct Tracked<'a> {
     failing: &'a Failing,
     gid: &'a str,
@@ -52,14 +59,29 @@ impl Failing {
         Some(Condition::warning("sagas_failing", cause, advice).about("saga", named))
     }
 
+    pub(crate) fn count(&self, counts: &mut WorkCounts) {
+        let now = records::now();
+        for (state, created_at) in lock(&self.states).values() {
+            counts.add(WorkKind::Saga, *state, Duration::from_millis(now.saturating_sub(*created_at)));
+        }
+    }
+
     fn failures(&self) -> MutexGuard<'_, BTreeMap<String, Failure>> {
-        lock(&self.0)
+        lock(&self.failures)
     }
 }
 
 impl Tracked<'_> {
     pub(crate) fn update(&self, transaction: &Transaction) {
         self.set(transaction.last_failure(), transaction.owner.is_some());
+        lock(&self.failing.states)
+            .insert(self.gid.to_owned(), (work::state(transaction), transaction.created_at));
+    }
+
+    /// A fork holds it, so it makes no calls that could fail.
+    pub(crate) fn hold(&self, transaction: &Transaction) {
+        self.set(None, false);
+        lock(&self.failing.states).insert(self.gid.to_owned(), (WorkState::InDoubt, transaction.created_at));
     }
 
     fn set(&self, error: Option<&str>, has_owner: bool) {
@@ -77,6 +99,7 @@ impl Tracked<'_> {
 impl Drop for Tracked<'_> {
     fn drop(&mut self) {
         self.failing.failures().remove(self.gid);
+        lock(&self.failing.states).remove(self.gid);
     }
 }
 

@@ -9,7 +9,7 @@ use crate::outlet::to_api;
 use crate::records::{self, OPEN, Record, Records, Writer};
 use crate::routes::Dtm;
 
-const PREFIX: &str = "dtm/";
+pub(crate) const PREFIX: &str = "dtm/";
 
 impl OpenWork for Dtm {
     fn in_doubt(&self) -> Result<Vec<String>, ApiError> {
@@ -24,13 +24,9 @@ impl OpenWork for Dtm {
         let Some(Record { transaction, .. }) = find(&Records(self.host.system()?), name)? else {
             return Ok(None);
         };
-        let Transaction { trans_type, status, branches, .. } = &transaction;
-        let done = branches.iter().filter(|branch| branch.forward.status == Status::Succeed).count();
-        let state =
-            format!("{}, {}, {done} of {} branches done", trans_type.name(), status.name(), branches.len());
         Ok(Some(WorkInDoubt {
             name: name.to_owned(),
-            state,
+            state: progress(&transaction),
             needs_decision: transaction.needs_decision(),
             ..WorkInDoubt::default()
         }))
@@ -45,6 +41,12 @@ impl OpenWork for Dtm {
             Ok(())
         })
     }
+}
+
+/// How far it has come, for people.
+pub(crate) fn progress(Transaction { trans_type, status, branches, .. }: &Transaction) -> String {
+    let done = branches.iter().filter(|branch| branch.forward.status == Status::Succeed).count();
+    format!("{}, {}, {done} of {} branches done", trans_type.name(), status.name(), branches.len())
 }
 
 fn plan_resumption(

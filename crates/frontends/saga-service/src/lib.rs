@@ -30,8 +30,10 @@ mod stats;
 #[cfg(test)]
 mod tests;
 mod topics;
+mod work;
 
 pub use delivery::CatalogSource;
 pub use outlet::TopicOutlet;
 pub use routes::Dtm;
 pub use topics::BacklogCounter;
+pub use work::WORK;

@@ -5,4 +5,6 @@ sim_hooks::bugs! {
     CallbacksPickAtRandom,
     /// A step is written although its record has changed since the plan, so a registered branch is lost
     SagaStepTrustsItsPlan,
+    /// The listing of open work shows a saga in doubt as running
+    HeldSagaLooksActive,
 }

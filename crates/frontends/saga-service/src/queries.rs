@@ -12,7 +12,7 @@ use crate::error::DtmError;
 use crate::records::{OPEN, Record, Records, TRANSACTIONS};
 
 /// Records that one `all` looks at. It may return fewer than its limit, and a position to go on from.
-const SCAN_MAX: usize = 10_000;
+pub(crate) const SCAN_MAX: usize = 10_000;
 
 /// The parameters of `all`.
 pub(crate) struct Filter {

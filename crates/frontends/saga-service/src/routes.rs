@@ -10,6 +10,7 @@ use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 use service_kit::topics::{Accept, Subscriber, TIMEOUT_SECONDS_MAX};
+use service_kit::work::WorkCounts;
 use service_kit::{ApiError, Feature, Host, Identity, Route, json};
 use serving::health::Report;
 use serving::http::Body;
@@ -26,8 +27,9 @@ use crate::records::Records;
 use crate::request::{BranchRequest, TransRequest, checked_id};
 use crate::stats::Stats;
 use crate::topics::{self, BacklogCounter, Unsubscribed};
+use crate::work;
 
-const PREFIX: &str = "/api/dtmsvr/";
+pub(crate) const PREFIX: &str = "/api/dtmsvr/";
 /// With authentication on, a user needs a permission in this scope, which the role `dtm` implies.
 const ACCESS: Access = Access::Write("sagas");
 /// dtm's defaults.
@@ -105,6 +107,7 @@ impl Dtm {
             self.route(delete(), "topic/{*topic}", delete_topic),
             self.route(delete(), "topic/", delete_topic),
             self.route(Methods::Fallback, "", no_route),
+            work::WORK.route(handler(self, work::answer)),
         ]
     }
 
@@ -401,6 +404,10 @@ fn error_response(error: DtmError) -> Response<Body> {
 impl Collector for Dtm {
     fn write_metrics(&self, text: &mut Text) {
         self.stats.write(text);
+    }
+
+    fn count_work(&self, counts: &mut WorkCounts) {
+        self.stats.failing.count(counts);
     }
 
     fn report_health(&self, report: &mut Report) {

@@ -13,7 +13,7 @@ use crate::record::now_ms;
 use crate::term::Term;
 
 /// As in the alert on prepared branches.
-const PREPARED_AGE_MAX: Duration = Duration::from_secs(30);
+pub const PREPARED_AGE_MAX: Duration = Duration::from_secs(30);
 /// A scan that has failed for this long needs an operator.
 const FAILING_FOR_MAX: Duration = Duration::from_secs(15);
 
@@ -46,11 +46,17 @@ pub fn report_health(term: &Term, report: &mut Report) {
     let damaged = term.open_transactions().iter().filter(|live| live.record().needs_operator()).count();
     if damaged > 0 {
         let cause = format!("transactions that may not have ended alike everywhere: {damaged}");
-        report.add(Condition::critical("transaction_damage", cause, "althing tx list --open"));
+        report.add(
+            Condition::critical("transaction_damage", cause, "althing tx list --open")
+                .about("transaction", ""),
+        );
     }
     if let Some(id) = term.unreadable().first() {
         let cause = format!("the record of transaction {id} is unreadable");
-        report.add(Condition::critical("transaction_unreadable", cause, format!("althing tx show {id}")));
+        report.add(
+            Condition::critical("transaction_unreadable", cause, format!("althing tx show {id}"))
+                .about("transaction", ""),
+        );
     }
     for (target, scan) in term.scans().iter().filter(|(target, _)| matches!(target, Target::Resource(_))) {
         if scan.failing_since.is_some_and(|since| since.elapsed() > FAILING_FOR_MAX) {

@@ -24,8 +24,8 @@ use crate::rows;
 use crate::term::{Known, Term};
 use crate::xid::TransactionId;
 
-const TRANSACTION: &str = "tx/";
-const TOPIC: &str = "topic/";
+pub const TRANSACTION: &str = "tx/";
+pub const TOPIC: &str = "topic/";
 
 enum Work {
     Transaction(Arc<Live>),
@@ -62,37 +62,7 @@ impl OpenWork for Coordinator {
 
     fn pending_scans(&self) -> Result<Vec<PendingScan>, ApiError> {
         let term = self.current_term()?;
-        let mut pending = BTreeMap::new();
-        for target in term.participants.targets()? {
-            match term.scans().get(&target) {
-                Some(scan) if scan.has_listed => {}
-                scan => drop(pending.insert(target, scan.and_then(|scan| scan.error.clone()))),
-            }
-        }
-        for live in term.open_transactions() {
-            let record = live.record();
-            match &record.findings {
-                Some(findings) => {
-                    pending.extend(
-                        findings
-                            .unread
-                            .iter()
-                            .map(|(target, error)| (target.clone(), Some(error.to_string()))),
-                    );
-                }
-                None if term.is_in_doubt(&record) => {
-                    for branch in record.pending() {
-                        pending.entry(branch.target.clone()).or_default();
-                    }
-                }
-                None => {}
-            }
-        }
-        let scan = |(target, error)| match target {
-            Target::Resource(resource) => PendingScan { resource, error },
-            other => PendingScan { resource: other.to_string(), error },
-        };
-        Ok(pending.into_iter().map(scan).collect())
+        pending_scans(&term)
     }
 
     fn describe(&self, name: &str) -> Result<Option<WorkInDoubt>, ApiError> {
@@ -129,6 +99,38 @@ impl Coordinator {
     }
 }
 
+/// The participants that have not been read since the fork.
+pub fn pending_scans(term: &Term) -> Result<Vec<PendingScan>, ApiError> {
+    let mut pending = BTreeMap::new();
+    for target in term.participants.targets()? {
+        match term.scans().get(&target) {
+            Some(scan) if scan.has_listed => {}
+            scan => drop(pending.insert(target, scan.and_then(|scan| scan.error.clone()))),
+        }
+    }
+    for live in term.open_transactions() {
+        let record = live.record();
+        match &record.findings {
+            Some(findings) => {
+                pending.extend(
+                    findings.unread.iter().map(|(target, error)| (target.clone(), Some(error.to_string()))),
+                );
+            }
+            None if term.is_in_doubt(&record) => {
+                for branch in record.pending() {
+                    pending.entry(branch.target.clone()).or_default();
+                }
+            }
+            None => {}
+        }
+    }
+    let scan = |(target, error)| match target {
+        Target::Resource(resource) => PendingScan { resource, error },
+        other => PendingScan { resource: other.to_string(), error },
+    };
+    Ok(pending.into_iter().map(scan).collect())
+}
+
 /// Refuses to deliver a message that is in doubt.
 pub fn check_message(term: &Term, queued: &Queued) -> Result<(), BranchError> {
     if queued.origin != term.origin()
@@ -154,7 +156,7 @@ fn find(term: &Term, name: &str) -> Result<Option<Work>, ApiError> {
     })
 }
 
-fn describe_transaction(record: &Record) -> WorkInDoubt {
+pub fn describe_transaction(record: &Record) -> WorkInDoubt {
     let branches = record.known_branches();
     let is_open = |it: &&BranchRecord| it.state.is_pending() || it.state == BranchState::Unknown;
     let open: Vec<_> = branches.iter().filter(is_open).map(|branch| branch.target.to_string()).collect();

@@ -65,8 +65,10 @@ mod sql;
 mod term;
 mod transaction;
 mod twins;
+mod work;
 mod xid;
 
 pub use decisions::{committed_branches, open_records};
 pub use outbox::{Outlets, RedisOutlet, stored_backlog};
 pub use routes::Coordinator;
+pub use work::WORK;

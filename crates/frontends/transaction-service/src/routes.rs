@@ -7,6 +7,7 @@ use std::time::Duration;
 use etcd_machine::Caller;
 use http::{HeaderValue, Method, Request, StatusCode};
 use rpc::Declined;
+use service_kit::work::WorkCounts;
 use service_kit::{ApiError, Host, Identity, Route, StoreError, json};
 use serving::http::Body;
 use serving::prometheus::{Collector, Text};
@@ -16,9 +17,9 @@ use trace_spans::Span;
 use crate::api::message::{Call, FORWARD, Head, Reply, unknown_outcome};
 use crate::api::openapi;
 use crate::leader::Leader;
-use crate::outbox::Outlets;
+use crate::outbox::{self, Outlets};
 use crate::term::Term;
-use crate::{api, gauges, keyspace};
+use crate::{api, gauges, keyspace, work};
 
 const PREFIX: &str = "/althing/v1/";
 
@@ -58,7 +59,10 @@ impl Coordinator {
             let path = format!("{PREFIX}subscriptions{rest}");
             Route::new(Methods::One(method), &path, Access::Write("sagas"), Some(operation), answer())
         };
+        let [transactions, deliveries] = work::WORK.map(|source| source.route(answer()));
         vec![
+            transactions,
+            deliveries,
             route(Method::GET, "transactions", Access::User, openapi::list_transactions()),
             route(Method::POST, "transactions", Access::User, openapi::run_transaction()),
             route(Method::POST, "transactions/begin", Access::User, openapi::begin_transaction()),
@@ -181,6 +185,13 @@ impl Collector for Coordinator {
     fn write_metrics(&self, text: &mut Text) {
         self.leader.metrics.write(text);
         gauges::write(self.leader.term().as_deref(), text);
+    }
+
+    fn count_work(&self, counts: &mut WorkCounts) {
+        if let Some(term) = self.leader.term() {
+            work::count(&term, counts);
+            outbox::work::count(&term, counts);
+        }
     }
 
     fn report_health(&self, report: &mut serving::health::Report) {

@@ -13,11 +13,12 @@ mod admission;
 mod api;
 mod client;
 mod ensemble;
+mod failures;
 mod login;
 mod metrics;
 mod ports;
 mod service;
 mod words;
 
-pub use api::{API_PATH, Api, IMPORT_PART_BYTES_MAX, Summary};
+pub use api::{API_PATH, Api, IMPORT_PART_BYTES_MAX, Summary, WORK};
 pub use ports::Ports;

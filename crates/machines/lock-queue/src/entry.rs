@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use crate::view::{Kind, Lease};
 
 const VERSION: u32 = 1;
+const CANDIDATE_BYTES_MAX: usize = 64;
 
 /// One key of a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +34,8 @@ pub struct Entry {
     pub mod_revision: Revision,
     /// The key's value.
     pub claim: Claim,
+    /// The start of a value that is neither empty nor a claim, as in etcd's elections.
+    pub candidate: Option<String>,
 }
 
 /// The stored value of an entry.
@@ -47,6 +50,12 @@ pub struct Claim {
     /// Shown in listings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
+    /// The user who asked for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// When it was asked for, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since_ms: Option<u64>,
     /// One for each acquire that is not released yet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub holds: Vec<Hold>,
@@ -86,7 +95,10 @@ impl Entry {
             let marker = claim.min_hold.filter(|_| claim.is_delay);
             claim.version == VERSION && pair.key == key(name, marker.map_or(pair.lease, |it| it.lease.0))
         });
+        let start = &pair.value[..pair.value.len().min(CANDIDATE_BYTES_MAX)];
         Entry {
+            candidate: (claim.is_none() && !start.is_empty())
+                .then(|| String::from_utf8_lossy(start).into_owned()),
             key: pair.key,
             lease: pair.lease,
             fence: pair.create_revision,
@@ -104,6 +116,8 @@ impl Claim {
             kind,
             permits,
             label,
+            user: None,
+            since_ms: None,
             holds: Vec::new(),
             delay_lease: None,
             min_hold: None,
@@ -115,6 +129,11 @@ impl Claim {
     fn of_etcd() -> Claim {
         let holds = vec![Hold { request_id: String::new(), attempt: 0 }];
         Claim { holds, ..Claim::new(Kind::Consensus, None, None) }
+    }
+
+    /// A value for a client that runs etcd's recipe itself. It means the same as an empty one, and names its owner.
+    pub fn labelled(label: String, since_ms: u64) -> Claim {
+        Claim { label: Some(label), since_ms: Some(since_ms), ..Claim::of_etcd() }
     }
 
     /// The value of the lock-delay key that goes with this one.

@@ -251,6 +251,8 @@ impl Queue {
             count: entry.claim.holds.len(),
             min_hold_seconds: entry.claim.min_hold.map(|it| it.seconds),
             label: entry.claim.label.clone(),
+            user: entry.claim.user.clone(),
+            since_ms: entry.claim.since_ms,
         }
     }
 

@@ -120,6 +120,22 @@ pub struct Member {
     /// As given to `acquire`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
+    /// The user who asked for it, if that is recorded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// When it was asked for, in milliseconds since 1970, if that is recorded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since_ms: Option<u64>,
+}
+
+impl Member {
+    /// Its label and its user, for people.
+    pub fn owner(&self) -> Option<String> {
+        match (&self.label, &self.user) {
+            (Some(label), Some(user)) => Some(format!("{label}, as {user}")),
+            (label, user) => label.as_ref().or(user.as_ref()).cloned(),
+        }
+    }
 }
 
 /// A lock that somebody holds.

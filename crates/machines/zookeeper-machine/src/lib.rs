@@ -39,8 +39,8 @@ pub use clients::{Activity, CloseReason, ConnectionInfo, Output, Status};
 pub use command::{Batch, Command, Connect};
 pub use connection::{Action, Connection, ConnectionSettings};
 pub use data::{
-    Child, Credentials, Grant, Identity, Image, ImageError, ImageNode, ImageReader, ImageSession, Import,
-    ImportError, Lifetime, NodeView, Rights, image_chunks, is_valid_path, node_bytes,
+    Child, Credentials, Ephemeral, Grant, Identity, Image, ImageError, ImageNode, ImageReader, ImageSession,
+    Import, ImportError, Lifetime, NodeView, Rights, image_chunks, is_valid_path, node_bytes,
 };
 pub use long_read::LongRead;
 pub use machine::{Changes, Machine};

@@ -10,7 +10,8 @@ use types::{Time, Wire};
 
 use crate::clients::{Access, Clients, CloseReason, ConnectionInfo};
 use crate::data::{
-    Change, Credentials, ImageNode, ImageSession, Lifetime, NodeView, Nodes, Sessions, State, image_chunks,
+    Change, Credentials, Ephemeral, ImageNode, ImageSession, Lifetime, NodeView, Nodes, Sessions, State,
+    image_chunks,
 };
 use crate::protocol::{ConnectRequest, ErrorCode, SessionId, Zxid};
 use crate::renewal::{Claim, Renewal};
@@ -172,6 +173,24 @@ impl Replica {
     /// The connections to this member.
     pub fn connections(&self) -> Vec<ConnectionInfo> {
         self.lock().clients.links.values().map(|link| link.info).collect()
+    }
+
+    /// The ephemeral nodes with a wanted path that a client may see. `None` while the replica loads a checkpoint.
+    pub fn ephemerals(
+        &self,
+        credentials: &Credentials,
+        is_wanted: fn(&str) -> bool,
+    ) -> Option<Vec<Ephemeral>> {
+        let State { tree, sessions, .. } = {
+            let shared = self.lock();
+            shared.dropped.is_none().then(|| shared.state.for_reading())?
+        };
+        let mut found = Vec::new();
+        for &session in sessions.keys() {
+            let paths = tree.ephemerals_of(session).filter(|path| is_wanted(path));
+            found.extend(paths.filter_map(|path| tree.nodes().ephemeral(credentials, session, path)));
+        }
+        Some(found)
     }
 
     /// The first `limit` watches of this member's sessions, without those on paths that ACLs hide.

@@ -1,5 +1,6 @@
 //! Lists and resumes the work of all services that is in doubt after a fork. The leader of `system` answers, since it runs that work.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -224,7 +225,7 @@ impl Forks {
             if let Ok((Ok(scans), Ok(names))) =
                 serving::spawn_blocking(move || (forks.pending_scans(), forks.names())).await
             {
-                *lock(&self.condition) = (!names.is_empty()).then(|| condition(&fork, names.len()));
+                *lock(&self.condition) = (!names.is_empty()).then(|| condition(&fork, &names));
                 settled = (names.is_empty() && scans.is_empty()).then(|| (fork.id, Instant::now()));
             }
         }
@@ -238,12 +239,32 @@ impl Forks {
 }
 
 /// Every user may read a condition, so it names no work.
-fn condition(fork: &Fork, count: usize) -> Condition {
+fn condition(fork: &Fork, names: &[String]) -> Condition {
+    let (are, them) = if names.len() == 1 { ("is", "it") } else { ("are", "them") };
     let cause = format!(
-        "sagas, transactions and topics that are in doubt since the {}, and call nobody: {count}",
+        "{} {are} in doubt since the {}, and paused until you resume {them}",
+        counted(names),
         fork.cause
     );
-    Condition::warning("work_in_doubt", cause, "althing fork list")
+    Condition::warning("work_in_doubt", cause, "althing fork list").about("fork", "")
+}
+
+/// Such as "2 sagas and 1 topic".
+fn counted(names: &[String]) -> String {
+    let mut counts = BTreeMap::<&str, usize>::new();
+    for name in names {
+        let noun = match name.split('/').next().unwrap_or_default() {
+            "dtm" => "saga",
+            "tx" => "transaction",
+            "acme" => "certificate renewal",
+            other => other,
+        };
+        *counts.entry(noun).or_default() += 1;
+    }
+    let parts =
+        counts.iter().map(|(noun, count)| format!("{count} {noun}{}", if *count == 1 { "" } else { "s" }));
+    let listed = Vec::from_iter(parts).join(", ");
+    listed.rsplit_once(", ").map_or_else(|| listed.clone(), |(first, last)| format!("{first} and {last}"))
 }
 
 impl Collector for Forks {

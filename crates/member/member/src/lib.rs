@@ -30,9 +30,11 @@ mod planted;
 mod service;
 mod status;
 mod tls_files;
+mod work;
 
 pub use context::Context;
 pub use encrypted_data::check_keys;
 pub use frontend::{Frontend, ServePort, ServedModel, StartFrontend};
+pub use health::Rehearsal;
 pub use member::{Fault, Member, Stopped};
 pub use service::{NeededKeyspace, Service, Setup};

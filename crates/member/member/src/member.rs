@@ -18,7 +18,7 @@ use crate::budgets::Budgets;
 use crate::encrypted_data::{KeysInUse, check_keys};
 use crate::failed_replicas::FailedReplicas;
 use crate::group_metrics::GroupMetrics;
-use crate::health::{self, Health};
+use crate::health::{self, Health, Rehearsal};
 use crate::host::host;
 use crate::keyspace_port::{self, create_needed};
 use crate::listen::{self, SocketFiles};
@@ -101,6 +101,7 @@ impl Member {
         lifecycle.watch_for_pauses();
         node.handle().watch_pauses(move || lifecycle.was_just_paused());
         let host = host(&keyspaces, &config, jwt, outbound, setup.tasks.shutdown());
+        let health = Health::new(&config.data_dir);
         let context = Context {
             forwarder: Forwarder::start(host.clone(), keyspaces.clone()),
             acceptor: config.api.port.acceptor(setup.tasks.shutdown()),
@@ -111,13 +112,13 @@ impl Member {
             services: services.into(),
             client_port: Arc::default(),
             started_services: Arc::default(),
-            health: Health::new(),
+            health,
             keyspaces,
             host,
         };
         let keyspace_ports = start_parts(&context, &mut setup, models, sockets.ports)?;
 
-        let Setup { routes, keyspace_api, collectors, mut tasks } = setup;
+        let Setup { routes, keyspace_api, collectors, mut tasks, .. } = setup;
         context.collectors.set(collectors);
         client_port::start(
             &context,
@@ -135,6 +136,11 @@ impl Member {
     /// What its models and services see.
     pub fn context(&self) -> &Context {
         &self.context
+    }
+
+    /// From now on it reports when `rehearsal` fails. Only the first call has an effect.
+    pub fn rehearse_restarts_with(&self, rehearsal: Rehearsal) {
+        self.context.health.rehearsal.get_or_init(|| rehearsal);
     }
 
     /// Waits until it cannot go on. Cancel safe.
@@ -224,6 +230,7 @@ fn start_parts(
     setup.routes.push(status::route(context));
     setup.routes.push(crate::commit_test::route(&context.keyspaces));
     crate::fork::start(&context.host, open_work, setup);
+    crate::work::start(context, setup);
     setup.routes.extend(crate::added::routes(&context.keyspaces));
     health::start(context, setup);
     context.host.spawn(serving::supervise(

@@ -6,6 +6,7 @@ use config::ports::BoundPort;
 use report::failure::Failure;
 use service_kit::Route;
 use service_kit::fork::OpenWork;
+use service_kit::work::WorkSource;
 use serving::Tasks;
 use serving::client_port::KeyspaceApi;
 use serving::prometheus::Collector;
@@ -51,6 +52,8 @@ pub struct Setup {
     pub keyspace_api: Option<Arc<dyn KeyspaceApi>>,
     /// For `/metrics`.
     pub collectors: Vec<Arc<dyn Collector>>,
+    /// The parts of the listing of open work. Each has one of the `routes`.
+    pub work_sources: Vec<WorkSource>,
     /// Waited for when the member stops.
     pub tasks: Tasks,
 }

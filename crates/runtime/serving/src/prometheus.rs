@@ -3,6 +3,8 @@
 use std::fmt::{Display, Write};
 use std::sync::{Arc, OnceLock};
 
+use api_types::work::WorkCounts;
+
 use crate::health::Report;
 
 /// The content type of what [`Text`] writes.
@@ -15,6 +17,9 @@ pub trait Collector: Send + Sync + 'static {
 
     /// Adds what is wrong with it now, and its counts of requests. Called about once a second, so it must not block.
     fn report_health(&self, _report: &mut Report) {}
+
+    /// Counts the open work that this member leads.
+    fn count_work(&self, _counts: &mut WorkCounts) {}
 }
 
 impl std::fmt::Debug for dyn Collector {
@@ -36,6 +41,13 @@ impl Collectors {
     /// Adds the series of all of them to a page.
     pub fn write_metrics(&self, text: &mut Text) {
         self.0.get().into_iter().flatten().for_each(|collector| collector.write_metrics(text));
+    }
+
+    /// The open work of all of them.
+    pub fn open_work(&self) -> WorkCounts {
+        let mut counts = WorkCounts::default();
+        self.0.get().into_iter().flatten().for_each(|collector| collector.count_work(&mut counts));
+        counts
     }
 
     /// What all of them report now.

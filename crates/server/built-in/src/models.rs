@@ -89,9 +89,12 @@ fn start_zookeeper(context: &Context, setup: &mut Setup) -> Frontend {
         keyspaces: keyspaces.clone(),
     });
     let routes = forwarder.to_hosts(api.routes(), |request, _| {
-        let rest = request.uri().path().strip_prefix(zookeeper_port::API_PATH)?;
-        rest.split('/').next().map(Target::first_shard)
+        match request.uri().path().strip_prefix(zookeeper_port::API_PATH) {
+            Some(rest) => rest.split('/').next().map(Target::first_shard),
+            None => service_kit::json::query(request, "keyspace").map(Target::first_shard),
+        }
     });
+    setup.work_sources.push(zookeeper_port::WORK);
     setup.add(routes, ports.clone());
     Frontend {
         serve_port: Box::new(move |_, keyspace, listeners, tasks| ports.serve(keyspace, listeners, tasks)),

@@ -34,6 +34,7 @@ pub mod testing;
 pub mod topics;
 mod users;
 mod watch;
+pub mod work;
 
 pub use accounts::{
     AccountError, Accounts, Granted, KeyspaceRights, PendingRecheck, USERS_LEASE, UnconfirmedUsers,

@@ -31,7 +31,7 @@ pub struct Condition {
 /// The thing that a condition concerns.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConditionSubject {
-    /// `service`, `saga` or `transaction`.
+    /// `service`, `saga`, `transaction`, `delivery`, `fork`, or `lock`, whose id is its keyspace.
     pub kind: String,
     /// Its name or id. It is empty if the thing belongs to a user, because every user may read a condition.
     pub id: String,

@@ -20,6 +20,7 @@ pub mod rdb;
 pub mod reshard;
 pub mod rings;
 pub mod upgrade;
+pub mod work;
 
 /// The name of the keyspace that every cluster has.
 pub const DEFAULT_KEYSPACE: &str = "default";

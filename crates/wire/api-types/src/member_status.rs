@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::groups::GroupStatus;
 use crate::health::{Condition, Requests, Symptoms};
 use crate::rings::RingStatus;
+use crate::work::WorkCounts;
 
 /// Where it is served.
 pub const PATH: &str = "/althing/v1/status";
@@ -30,6 +31,8 @@ pub struct MemberStatus {
     pub requests: Vec<Requests>,
     /// Of the services whose requests have lately waited or failed.
     pub symptoms: Vec<Symptoms>,
+    /// The open work that it leads.
+    pub open_work: Option<WorkCounts>,
     /// Whether it encrypts its data.
     pub is_encrypted: bool,
     /// Its `--heartbeat-interval`.
@@ -84,6 +87,25 @@ pub struct MemberStatus {
     pub large_packets_lost_from: Vec<String>,
     /// Why it could not start again, if it stopped now.
     pub restart_obstacles: Vec<String>,
+    /// Whether it has read its configuration again to find them.
+    pub rereads_configuration: bool,
+    /// The kinds of request that keep failing, but too rarely to be among `conditions`.
+    pub rare_failures: Vec<Condition>,
+    /// Its values of the flags that should be the same on all members.
+    pub settings: Vec<SharedSetting>,
+    /// The name and the number of each TCP port in `--listen`, ascending.
+    pub listened_ports: Vec<(String, u16)>,
+}
+
+/// A flag that should be the same on all members.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SharedSetting {
+    /// The flag, without dashes.
+    pub name: String,
+    /// Its value in a standard form. For a list of hosts or keys it is a digest.
+    pub value: String,
+    /// Whether a difference changes the answers that clients get.
+    pub must_agree: bool,
 }
 
 /// A port for clients.

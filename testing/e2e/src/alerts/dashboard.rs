@@ -11,6 +11,9 @@ use super::prometheus::{Prometheus, ops};
 /// Everything must have something to show after this time.
 const LIMIT: Duration = Duration::from_secs(60);
 
+/// These series need a destination or a second cluster. Their queries must be valid, and name a documented metric.
+const OF_RECOVERY: [&str; 3] = ["althing_archive_", "althing_backup_", "althing_mirror_"];
+
 /// The dashboard's panels, without its rows.
 pub struct Panels {
     /// Those that every cluster fills.
@@ -41,6 +44,13 @@ pub fn check(prometheus: &Prometheus, panels: &[Value], mut exercise: impl FnMut
     for panel in panels {
         for target in panel["targets"].as_array().context("a panel has no queries")? {
             let query = substituted(target["expr"].as_str().context("a query has no expression")?);
+            if let Some(start) = OF_RECOVERY.iter().find_map(|prefix| query.find(prefix)) {
+                prometheus.query(&query)?;
+                let name = query[start..].split('{').next().unwrap_or_default();
+                let reference = fs::read_to_string(ops("../docs/reference/metrics.md"))?;
+                ensure!(reference.contains(&format!("`{name}`")), "no member exports {name}");
+                continue;
+            }
             while !prometheus.query(&query)?.iter().any(|(_, value)| !value.is_nan()) {
                 ensure!(Instant::now() < deadline, "{}: nothing to show for {query}", panel["title"]);
                 exercise();

@@ -40,6 +40,10 @@ pub fn check(althing: &Althing, binaries: &Path, panels: &[Value]) -> anyhow::Re
         format!("service register web --address=127.0.0.1 --port={dead_port}"),
         "route add web --service=web".to_owned(),
         "tx run --put greeting=hello".to_owned(),
+        "keyspace create carts --model=eventual --replicas=1".to_owned(),
+        "subscription add orders retrying service://web/".to_owned(),
+        "subscription add orders giving-up service://web/other --set-aside-after=1".to_owned(),
+        "tx run --publish orders=1".to_owned(),
     ];
     // Each of these fails until the keyspace `system` exists, and adding the route fails from the second time on.
     dashboard::check(&prometheus, panels, || {

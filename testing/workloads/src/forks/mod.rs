@@ -42,6 +42,7 @@ pub fn check_silence(cluster: &mut Cluster, orders: &Orders, rng: &mut Rng) -> a
     listed.sort();
     let open: Vec<_> = orders.shop.memory().outcomes.keys().cloned().collect();
     ensure!(listed == open, "{open:?} were open, and {listed:?} are listed");
+    eventually(|| check_open_work(cluster, &admin))?;
     until("doctor reports the work in doubt", || is_reported(&admin))
 }
 
@@ -72,7 +73,7 @@ pub fn resume(cluster: &Cluster, orders: &Orders) -> anyhow::Result<()> {
 /// The work belongs to production, so a drill drops it.
 pub fn forget(cluster: &Cluster, orders: &Orders) -> anyhow::Result<()> {
     let admin = admin(cluster);
-    admin.is_refused("fork resume --all --forget", "not everything was resumed")?;
+    admin.is_refused("fork resume --all --forget", "not everything was forgotten")?;
     admin.run("tx outbox discard topic:news --all")?;
     await_idle(address(cluster))?;
     eventually(|| admin.mentions("fork list", "nothing is in doubt"))?;
@@ -94,6 +95,20 @@ fn in_doubt(admin: &Client) -> anyhow::Result<Vec<Work>> {
         Some(Work { name: name.to_owned(), order, needs_decision: row["needs_decision"].as_bool()? })
     });
     rows.collect::<Option<_>>().with_context(|| format!("a malformed list: {list}"))
+}
+
+/// The listing of open work agrees with `fork list`.
+fn check_open_work(cluster: &Cluster, admin: &Client) -> anyhow::Result<()> {
+    let listing = crate::net::json(address(cluster), "GET /althing/v1/work", &serde_json::Value::Null)?;
+    for Work { name, needs_decision, .. } in in_doubt(admin)? {
+        let verb = if needs_decision { "commit" } else { "resume" };
+        let work = items(&listing["work"]).find(|work| work["name"] == name);
+        ensure!(
+            work.is_some_and(|work| work["state"] == "in_doubt" && work["actions"][0]["verb"] == verb),
+            "{name} is in doubt, and is listed as {work:?}"
+        );
+    }
+    Ok(())
 }
 
 fn is_reported(admin: &Client) -> anyhow::Result<bool> {

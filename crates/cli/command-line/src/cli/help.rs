@@ -13,7 +13,7 @@ pub const GROUPS: &[(&str, &[&str])] = &[
     ("Locks and elections", &["lock", "locks", "elect"]),
     ("Distributed transactions", &["tx", "saga", "resource", "subscription"]),
     ("Services and routes", &["service", "route"]),
-    ("Monitoring", &["status", "doctor", "trace", "anomaly", "alarm"]),
+    ("Monitoring", &["status", "doctor", "work", "trace", "anomaly", "alarm"]),
     (
         "Cluster",
         &["members", "keyspace", "automation", "mirror", "move-leader", "upgrade", "compact", "defrag"],
@@ -23,7 +23,7 @@ pub const GROUPS: &[(&str, &[&str])] = &[
         &["snapshot", "assess", "import", "compare", "fallback", "repair-quorum", "fork"],
     ),
     ("Access control", &["user", "role", "token", "auth"]),
-    ("Simulation and benchmarks", &["sim", "lab", "bench"]),
+    ("Simulation and benchmarks", &["demo", "sim", "lab", "bench"]),
     ("Other", &["help", "completions", "version"]),
 ];
 

@@ -30,7 +30,27 @@ const HINTS: [(&str, &[&str]); 3] = [
 
 /// Parses a command line, or prints the help or the error, and exits.
 pub fn matches(root: Command, words: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> ArgMatches {
-    root.try_get_matches_from(words).unwrap_or_else(|error| with_hints(error).exit())
+    parse(root, &words.into_iter().map(Into::into).collect::<Vec<_>>())
+        .unwrap_or_else(|error| with_hints(error).exit())
+}
+
+/// A noun without a verb shows what there is, as `althing members` does.
+fn parse(mut root: Command, words: &[OsString]) -> Result<ArgMatches, Error> {
+    let error = match root.try_get_matches_from_mut(words) {
+        Err(error)
+            if matches!(
+                error.kind(),
+                ErrorKind::MissingSubcommand | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
+            ) =>
+        {
+            error
+        }
+        parsed => return parsed,
+    };
+    let with_verb = |verb: &str| root.try_get_matches_from_mut([words, &[verb.into()]].concat()).ok();
+    let has_noun =
+        |matches: &ArgMatches| matches.subcommand().is_some_and(|(_, noun)| noun.subcommand().is_some());
+    ["list", "status"].into_iter().filter_map(with_verb).find(has_noun).ok_or(error)
 }
 
 /// The hints replace clap's list of commands that are spelled alike.
@@ -51,6 +71,20 @@ fn with_hints(mut error: Error) -> Error {
 mod tests {
     use super::*;
     use crate::cli::command;
+
+    #[test]
+    fn a_noun_alone_lists_or_shows_its_status() {
+        let verb = |line: &str| {
+            let matches = parse(command(), &Vec::from_iter(line.split(' ').map(OsString::from))).ok()?;
+            matches.subcommand()?.1.subcommand_name().map(str::to_owned)
+        };
+        for noun in ["keyspace", "keyspace --json", "work", "saga", "users"] {
+            assert_eq!(verb(&format!("althing {noun}")).as_deref(), Some("list"), "{noun}");
+        }
+        assert_eq!(verb("althing upgrade").as_deref(), Some("status"));
+        assert_eq!(verb("althing snapshot"), None);
+        assert!(parse(command(), &["althing".into()]).is_err());
+    }
 
     #[test]
     fn each_word_leads_to_commands_that_exist_and_to_no_others() {

@@ -67,7 +67,10 @@ pub async fn list(client: &Client, args: &ListArgs) -> Outcome {
         let participants: Vec<String> = items(&transaction["branches"]).iter().map(participant).collect();
         table.add_row([
             Cell::new(name(transaction)),
-            Cell::verdict(state(transaction), transaction["heuristic"] == false),
+            Cell::verdict(
+                state(transaction),
+                transaction["heuristic"] == false && transaction["in_doubt"] != true,
+            ),
             Cell::new(humantime::format_rfc3339_seconds(time(&transaction["began_at_ms"]))),
             Cell::new(participants.join(", ")),
         ]);
@@ -125,6 +128,9 @@ fn state(transaction: &Value) -> String {
     let is_decided = state == "committed" || state == "aborted";
     if !is_decided && transaction["heuristic"] == true {
         return "in doubt".to_owned();
+    }
+    if transaction["in_doubt"] == true {
+        return format!("{state}, in doubt");
     }
     let finishing = if is_decided && transaction["finished"] == false { ", finishing" } else { "" };
     let damage = if transaction["heuristic"] == true { ", heuristic damage" } else { "" };

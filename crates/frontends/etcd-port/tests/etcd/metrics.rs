@@ -11,8 +11,10 @@ use tls::Tls;
 use tls::testing::{Authority, Wish};
 
 /// Series that other crates print. The tests of `althing` check these.
-const OF_SERVICES: [&str; 15] = [
+const OF_SERVICES: [&str; 20] = [
     "althing_anomaly_",
+    "althing_archive_",
+    "althing_backup_",
     "althing_condition",
     "althing_dtm_",
     "althing_eventual_",
@@ -21,9 +23,12 @@ const OF_SERVICES: [&str; 15] = [
     "althing_group_",
     "althing_lock_",
     "althing_memcached_",
+    "althing_mirror_",
+    "althing_open_work",
     "althing_outbox_",
     "althing_redis_",
     "althing_registry_",
+    "althing_subscription_",
     "althing_trace",
     "althing_transaction",
     "althing_zookeeper_",

@@ -156,6 +156,6 @@ pub fn missing(term: &Term, id: &TransactionId) -> ApiError {
     ))
 }
 
-fn may_see(identity: &Identity, record: &Record) -> Result<bool, ApiError> {
+pub fn may_see(identity: &Identity, record: &Record) -> Result<bool, ApiError> {
     identity.allows(&[record.user.as_deref().map_or(Need::Root, Need::BeUser)])
 }

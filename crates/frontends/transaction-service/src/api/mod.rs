@@ -20,8 +20,11 @@ use std::time::Duration;
 use etcd_machine::Need;
 use http::StatusCode;
 use service_kit::ApiError;
+use service_kit::work::{WorkFilter, WorkListing};
 
+pub use self::inspect::may_see;
 use self::message::{Call, Reply, unknown_outcome};
+pub use self::outbox::destination_name;
 use crate::limits::TIMEOUT_MAX;
 use crate::panics;
 use crate::term::Term;
@@ -65,6 +68,10 @@ async fn route(term: &Arc<Term>, call: &Call) -> Result<Reply, ApiError> {
         ("POST", ["transactions", id, "resolve"]) => inspect::resolve(term, identity, id, call).await,
         ("GET", ["transactions"]) => inspect::list(term, identity, call),
         ("GET", ["transactions", id]) => inspect::show(term, identity, id).await,
+        ("GET", ["work", "transactions"]) => open_work(term, call, crate::work::list(term, identity)?).await,
+        ("GET", ["work", "deliveries"]) => {
+            open_work(term, call, crate::outbox::work::list(term, identity)?).await
+        }
         ("GET", ["outbox"]) => outbox::list(term, identity),
         ("GET", ["outbox", "messages"]) => outbox::show(term, identity, call).await,
         ("POST", ["outbox", "discard"]) => outbox::discard(term, identity, call).await,
@@ -92,4 +99,12 @@ async fn route(term: &Arc<Term>, call: &Call) -> Result<Reply, ApiError> {
         }
         _ => Err(ApiError::not_found("there is no such path")),
     }
+}
+
+/// A deposed leader would lack its successor's work.
+async fn open_work(term: &Term, call: &Call, listing: WorkListing) -> Result<Reply, ApiError> {
+    term.confirm_leading().await?;
+    let filter =
+        WorkFilter { name: call.parameter("name"), prefix: call.parameter("prefix").unwrap_or_default() };
+    Ok(Reply::ok(&filter.apply(listing)))
 }

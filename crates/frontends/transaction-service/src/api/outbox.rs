@@ -121,7 +121,7 @@ pub fn list(term: &Term, identity: &Identity) -> Result<Reply, ApiError> {
         error: backlog.error(),
     };
     let backlogs = term.outbox.backlogs().into_iter().map(|(destination, backlog)| Backlog {
-        destination: name(&destination),
+        destination: destination_name(&destination),
         messages: backlog.messages,
         bytes: backlog.bytes,
         oldest_age_ms: backlog.age_ms(),
@@ -170,7 +170,8 @@ pub async fn discard(term: &Term, identity: &Identity, call: &Call) -> Result<Re
     Ok(Reply::ok(&Discarded { discarded: count }))
 }
 
-fn name(destination: &Destination) -> String {
+/// As requests and listings spell it.
+pub fn destination_name(destination: &Destination) -> String {
     match destination {
         Destination::Topic(topic) => format!("topic:{topic}"),
         Destination::Stream { keyspace, key } => format!("stream:{keyspace}:{key}"),

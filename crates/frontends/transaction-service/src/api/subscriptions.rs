@@ -144,7 +144,10 @@ pub async fn route(term: &Term, identity: &Identity, path: &[&str], call: &Call)
         ("POST", []) => (add(term, name, call).await?, "added"),
         ("PATCH", []) => (update(term, name, call).await?, "changed"),
         ("DELETE", []) => (remove(term, name, call).await?, "removed"),
-        ("POST", ["set-aside", "retry"]) => (retry(term, name, call).await?, "repeated messages of"),
+        ("POST", ["set-aside", "retry"]) => {
+            // A retry that fails may have delivered earlier messages.
+            (retry(term, name, call).await.unwrap_or_else(Reply::from), "asked to repeat messages of")
+        }
         ("POST", ["set-aside", "discard"]) => (discard(term, name, call).await?, "discarded messages of"),
         _ => return Err(ApiError::not_found("there is no such path")),
     };

@@ -24,6 +24,9 @@ pub struct View<'r> {
     finished: bool,
     /// Whether a branch ended against the decision, or may have.
     heuristic: bool,
+    /// Present while it is paused until an operator resumes or resolves it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    in_doubt: bool,
     protocol: ProtocolName,
     concurrency: Concurrency,
     began_at_ms: Option<u64>,
@@ -97,6 +100,7 @@ pub fn summary(record: &Record) -> View<'_> {
         state: record.state,
         finished: record.is_finished(),
         heuristic: record.is_heuristic(),
+        in_doubt: record.is_held || record.is_in_doubt,
         protocol: record.protocol,
         concurrency: record.concurrency,
         began_at_ms: record.timeline.first().map(|event| event.at_ms),

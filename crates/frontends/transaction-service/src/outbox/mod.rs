@@ -28,6 +28,7 @@ pub mod set_aside;
 pub mod subscriptions;
 mod unreadable;
 mod window;
+pub mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;

@@ -39,7 +39,8 @@ pub(super) fn node(
         return Err(ApiError::invalid(format_args!("{path:?} is not a valid path, such as /app/config")));
     }
     let (after, limit) = (json::query(request, "after").unwrap_or_default(), limit(request)?);
-    let credentials = credentials(users, identity, request)?;
+    let credentials =
+        credentials(users, identity, request, serving::routes::path_parameter(request, "keyspace"))?;
     let client = Client { address: credentials.address, user: identity.name() };
     match store.replica().view(&credentials, &path, &after, limit) {
         Ok(view) => {
@@ -64,7 +65,12 @@ fn limit(request: &Request<Body>) -> Result<usize, ApiError> {
 }
 
 /// A name and password in `Authorization: Basic` are also a digest identity, as they are on the ZooKeeper port.
-fn credentials(users: &Users, identity: &Identity, request: &Request<Body>) -> Result<Credentials, ApiError> {
+pub(super) fn credentials(
+    users: &Users,
+    identity: &Identity,
+    request: &Request<Body>,
+    keyspace: &str,
+) -> Result<Credentials, ApiError> {
     let address =
         request.extensions().get::<Peer>().map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.address.ip());
     let basic = request
@@ -75,7 +81,7 @@ fn credentials(users: &Users, identity: &Identity, request: &Request<Body>) -> R
     Ok(Credentials {
         identities: secret.as_deref().map(zookeeper_machine::Identity::digest).into_iter().collect(),
         user: identity.name().map(str::to_owned),
-        rights: rights_of(users, identity, serving::routes::path_parameter(request, "keyspace"))?,
+        rights: rights_of(users, identity, keyspace)?,
         ..Credentials::anonymous(address)
     })
 }

@@ -3,6 +3,7 @@
 mod browse;
 mod image;
 mod openapi;
+mod work;
 
 use std::sync::Arc;
 
@@ -10,12 +11,14 @@ use http::Request;
 use keyspaces::{KeyspaceError, Keyspaces};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use service_kit::{ApiError, Host, Identity, Route, StoreError, json};
+use service_kit::work::{WorkFilter, WorkListing};
+use service_kit::{ApiError, Host, Identity, Route, StoreError, cluster_time, json};
 use serving::http::Body;
 use serving::routes::{Access, Outcome, handler, path_parameter};
 use zookeeper_store::Store;
 
 pub use image::IMPORT_PART_BYTES_MAX;
+pub use work::WORK;
 
 /// What the paths of this API start with. The keyspace's name follows.
 pub const API_PATH: &str = "/althing/v1/zookeeper/";
@@ -76,6 +79,7 @@ impl Api {
                 Some(openapi::import_znodes_part()),
                 handler(self, Api::import),
             ),
+            WORK.route(handler(self, Api::open_work)),
             Route::fallback(API_PATH, Access::User, handler(self, Api::no_route)),
         ]
     }
@@ -86,12 +90,33 @@ impl Api {
 
     async fn node(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
         let store = self.open(path_parameter(&request, "keyspace")).await?;
-        if store.settings().requires_sasl && !self.host.users().is_enabled() {
+        if self.is_closed_to_http(&store) {
             return Err(ApiError::denied(
                 "this keyspace requires SASL, so browsing it needs `althing auth enable`",
             ));
         }
         browse::node(&store, self.host.users(), &caller, &request)
+    }
+
+    async fn open_work(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let keyspace = json::query(&request, "keyspace").unwrap_or_default();
+        let filter = WorkFilter::of(&request);
+        let store = self.open(&keyspace).await?;
+        if self.is_closed_to_http(&store) {
+            return Ok(json::ok(&WorkListing::default()));
+        }
+        let credentials = browse::credentials(self.host.users(), &caller, &request, &keyspace)?;
+        let list = move || {
+            let nodes = store.replica().ephemerals(&credentials, work::is_contender)?;
+            Some(filter.apply(work::list(&keyspace, &nodes, cluster_time::now().0)))
+        };
+        let listing = serving::spawn_blocking(list).await.map_err(ApiError::unavailable)?;
+        Ok(json::ok(&listing.ok_or_else(|| ApiError::unavailable("the replica is loading a checkpoint"))?))
+    }
+
+    /// Whether the keyspace demands a login, and HTTP has none.
+    fn is_closed_to_http(&self, store: &Store) -> bool {
+        store.settings().requires_sasl && !self.host.users().is_enabled()
     }
 
     async fn export(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {

@@ -25,5 +25,5 @@ pub(crate) use path::{CONFIG, ancestors};
 pub(crate) use state::{Session, Sessions, State, Upload};
 pub(crate) use transaction::Change;
 pub(crate) use tree::{Nodes, Tree};
-pub use view::{Child, NodeView};
+pub use view::{Child, Ephemeral, NodeView};
 pub(crate) use write::Writer;

@@ -5,7 +5,10 @@ use super::credentials::Credentials;
 use super::node::{Lifetime, Node};
 use super::path::{ROOT, ancestors, is_valid_path};
 use super::tree::Nodes;
-use crate::protocol::{Acl, ErrorCode, Stat, permission};
+use crate::protocol::{Acl, ErrorCode, SessionId, Stat, permission};
+
+/// Enough for a name or an address.
+const DATA_START_BYTES: usize = 64;
 
 /// A node with some of its children, for browsing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +34,19 @@ pub struct Child {
     pub name: String,
     /// How many children it has itself; 0 if the client's roles do not cover it.
     pub num_children: i32,
+}
+
+/// An ephemeral node, for a listing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ephemeral {
+    /// Its path.
+    pub path: String,
+    /// The session that owns it.
+    pub session: SessionId,
+    /// When it was created, in milliseconds since 1970.
+    pub ctime: i64,
+    /// The start of its data; empty if the client may not read it.
+    pub data_start: Vec<u8>,
 }
 
 impl Node<'_> {
@@ -65,6 +81,21 @@ impl Nodes {
         let parent = is_valid_path(path)
             .then(|| ancestors(path).take(MISSING_ANCESTORS_MAX).find_map(|above| self.get(above)));
         path == ROOT || parent.flatten().is_some_and(|parent| parent.is_public())
+    }
+
+    /// `None` unless the client may list it among its parent's children, and its roles cover it.
+    pub(crate) fn ephemeral(
+        &self,
+        credentials: &Credentials,
+        session: SessionId,
+        path: String,
+    ) -> Option<Ephemeral> {
+        self.read(credentials, ancestors(&path).next()?, permission::READ).ok()?;
+        credentials.rights.check_read(&path).ok()?;
+        let node = self.get(&path)?;
+        let data = node.data().filter(|_| credentials.check_acl(node.acl, permission::READ).is_ok());
+        let data_start = data.unwrap_or_default().iter().copied().take(DATA_START_BYTES).collect();
+        Some(Ephemeral { session, ctime: node.metadata.ctime, data_start, path })
     }
 
     pub(crate) fn view(

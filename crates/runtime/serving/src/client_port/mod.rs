@@ -105,6 +105,11 @@ impl ClientPort {
             .serve(stream, peer)
     }
 
+    /// Has a route answer a request that a handler makes for its caller. The login runs again, and the check of the site does not.
+    pub fn answer_own(&self, request: Request<Body>) -> Pending<'static, Response<Body>> {
+        self.0.routes.dispatch(request)
+    }
+
     fn accept(&self, listener: Listener, connection: Connection, tasks: &mut Tasks) {
         let acceptor =
             Acceptor { traffic: self.0.api.traffic(), ..self.0.settings.acceptor(tasks.shutdown()) };

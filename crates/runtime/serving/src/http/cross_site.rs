@@ -2,14 +2,28 @@
 //!
 //! CORS only decides who may read a response: a browser sends a form's `POST` from any page, with the visitor's client certificate.
 //! So such requests are recognised by `Sec-Fetch-Site` and `Origin`, which pages cannot forge and other clients do not send.
+//!
+//! Without TLS there is no `Sec-Fetch-Site`, and a proxy that rewrites `Host` makes our own page's `Origin` look foreign. So that page
+//! adds [`OWN_PAGE_HEADER`]. Another site cannot: its browser would first ask with `OPTIONS`, and be refused.
 
 use std::net::IpAddr;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
 
-use http::{Method, Request, StatusCode, header};
+use http::{Method, Request, StatusCode, Uri, header};
+use types::sync::lock;
 
 use super::allow_list::AllowList;
 use super::cors::{Rejection, authority, host};
 use crate::connection::Peer;
+
+/// Never add it to `Access-Control-Allow-Headers`.
+const OWN_PAGE_HEADER: &str = "althing-same-origin";
+const WARN_EVERY: Duration = Duration::from_secs(60);
+
+sim_hooks::process_local! {
+    static WARNED_AT: Mutex<Option<Instant>> = Mutex::new(None);
+}
 
 /// The rules of one port.
 #[derive(Clone, Copy, Debug)]
@@ -29,12 +43,15 @@ impl SiteGuard<'_> {
     /// The request comes from another site, or may do so.
     pub fn check<B>(&self, request: &Request<B>) -> Result<(), Rejection> {
         if self.is_foreign(request) && !is_followed_link(request) {
-            return Err(foreign_rejection());
+            return match proxied_origin(request) {
+                Some(origin) => self.check_proxied(request, origin),
+                None => Err(foreign_rejection(request)),
+            };
         }
         if self.may_be_rebound(request) {
             let text = "without TLS or authentication, a page may write here only by an IP address, localhost, \
                         or a name in --host-whitelist\n";
-            return Err(Rejection { status: StatusCode::FORBIDDEN, text: text.to_owned() });
+            return Err(reject(request, text.to_owned()));
         }
         Ok(())
     }
@@ -50,12 +67,28 @@ impl SiteGuard<'_> {
             return Ok(());
         }
         if request.method() == Method::POST && !self.origins.allows_all() {
-            return Err(foreign_rejection());
+            return Err(foreign_rejection(request));
         }
         if let Some(peer) = request.extensions_mut().get_mut::<Peer>() {
             peer.common_name = None;
         }
         Ok(())
+    }
+
+    /// The proxy hides the name that the browser has used, so the page's origin is checked for DNS rebinding instead. A login protects
+    /// against that, unless it is the proxy's own certificate.
+    fn check_proxied<B>(&self, request: &Request<B>, origin: &str) -> Result<(), Rejection> {
+        let has_certificate =
+            request.extensions().get::<Peer>().is_some_and(|peer| peer.common_name.is_some());
+        let is_known =
+            origin.parse::<Uri>().is_ok_and(|uri| uri.host().is_some_and(|host| self.is_known(host)));
+        if is_known || (self.has_authentication && !has_certificate) {
+            return Ok(());
+        }
+        let text = format!(
+            "a page may write through this proxy only if the members are started with --cors {origin}\n"
+        );
+        Err(reject(request, text))
     }
 
     /// Whether a page sent it whose origin is neither this server nor named in `--cors`.
@@ -80,10 +113,20 @@ impl SiteGuard<'_> {
         if request.method().is_safe() || is_secure || self.has_authentication || self.origins.names(origin) {
             return false;
         }
-        let host = host(request.uri(), request.headers());
-        let is_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-        !(is_address || host == "localhost" || self.hosts.names(host))
+        !self.is_known(host(request.uri(), request.headers()))
     }
+
+    /// Whether no other site can have this name.
+    fn is_known(&self, host: &str) -> bool {
+        let is_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
+        is_address || host == "localhost" || self.hosts.names(host)
+    }
+}
+
+/// The origin of our own page, where the browser does not say that it is ours.
+fn proxied_origin<B>(request: &Request<B>) -> Option<&str> {
+    let is_own = request.headers().contains_key(OWN_PAGE_HEADER) && text(request, "sec-fetch-site").is_none();
+    text(request, header::ORIGIN.as_str()).filter(|_| is_own)
 }
 
 fn is_followed_link<B>(request: &Request<B>) -> bool {
@@ -95,9 +138,20 @@ fn is_from_browser<B>(request: &Request<B>) -> bool {
         || text(request, header::USER_AGENT.as_str()).is_some_and(|agent| agent.starts_with("Mozilla/"))
 }
 
-fn foreign_rejection() -> Rejection {
+fn foreign_rejection<B>(request: &Request<B>) -> Rejection {
     let text = "another site's page may not send requests here: add its origin to --cors\n";
-    Rejection { status: StatusCode::FORBIDDEN, text: text.to_owned() }
+    reject(request, text.to_owned())
+}
+
+/// A browser may hide the answer from its user, so it is logged too.
+fn reject<B>(request: &Request<B>, reason: String) -> Rejection {
+    let mut warned_at = lock(&WARNED_AT);
+    if warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+        *warned_at = Some(Instant::now());
+        let origin = text(request, header::ORIGIN.as_str());
+        tracing::warn!(origin, reason = reason.trim_end(), "refused a web page's request");
+    }
+    Rejection { status: StatusCode::FORBIDDEN, text: reason }
 }
 
 /// A header's value; empty if it is not text, so that it matches nothing.
@@ -152,6 +206,30 @@ mod tests {
         assert!(guard.check(&rebound).is_err());
         assert!(SiteGuard { hosts: &listed, ..guard }.check(&rebound).is_ok());
         assert!(SiteGuard { has_authentication: true, ..guard }.check(&rebound).is_ok());
+    }
+
+    #[test]
+    fn behind_a_plain_proxy_only_the_own_page_writes_and_only_if_it_cannot_be_rebound() {
+        let (proxy, mark) = (("origin", "http://ops.test:8099"), (OWN_PAGE_HEADER, "1"));
+        let all = AllowList::default();
+        let open = SiteGuard { origins: &all, hosts: &all, has_authentication: false };
+        let secured = SiteGuard { has_authentication: true, ..open };
+        let mut own = request("POST", &[proxy, mark]);
+        assert!(secured.check(&own).is_ok());
+        assert!(open.check(&own).unwrap_err().text.contains("--cors http://ops.test:8099"));
+        assert!(open.check(&request("POST", &[("origin", "http://10.0.0.1:8099"), mark])).is_ok());
+        assert!(secured.check(&request("POST", &[proxy])).is_err());
+        assert!(secured.check(&request("POST", &[proxy, mark, CROSS_SITE])).is_err());
+        assert!(
+            secured
+                .check(&request("OPTIONS", &[proxy, ("access-control-request-headers", OWN_PAGE_HEADER)]))
+                .is_err()
+        );
+        own.extensions_mut().insert(Peer {
+            common_name: Some("proxy".into()),
+            ..Peer::plaintext(([127, 0, 0, 1], 1).into())
+        });
+        assert!(secured.check(&own).is_err());
     }
 
     #[test]

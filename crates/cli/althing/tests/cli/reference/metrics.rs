@@ -20,6 +20,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("ZooKeeper", &["althing_zookeeper_"]),
     ("Eventual keyspaces", &["althing_eventual_"]),
     ("Locks, transactions and sagas", &["althing_lock_", "althing_transaction", "althing_dtm_"]),
+    ("Open work and messages", &["althing_open_work", "althing_outbox_", "althing_subscription_"]),
     ("Registry and gossip", &["althing_registry_", "althing_gossip_"]),
     ("Gateway", &["althing_gateway_"]),
     ("Traces and anomalies", &["althing_trace", "althing_anomaly_"]),
@@ -31,6 +32,9 @@ const SECTIONS: &[(&str, &[&str])] = &[
 const WITHOUT_SAMPLES: &[(&str, &[&str])] = &[
     ("althing_condition", &["keyspace", "name", "severity"]),
     ("althing_gateway_certificate_expiry_timestamp_seconds", &["host"]),
+    ("althing_subscription_oldest_message_seconds", &["subscription", "topic"]),
+    ("althing_subscription_pending_messages", &["subscription", "topic"]),
+    ("althing_subscription_set_aside_messages", &["subscription", "topic"]),
 ];
 
 /// Some series appear only after a service's first background round.

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::args::LockArgs;
 use super::hedging::{Answer, HedgedClient, RETRY_DELAY, Schedule, TryError, poll_time, seconds};
 use super::holder::{self, Held, lost, removed};
+use super::owner;
 use crate::failure::{Failure, Outcome};
 use crate::output;
 use client::Cause;
@@ -73,10 +74,12 @@ impl LockRequest<'_> {
     async fn hold(&mut self, job: Option<Command>) -> Outcome {
         let name = &self.args.name;
         let mut stop = shutdown_requested(false);
+        let explanation = owner::explain_wait(self.client.current(), name);
         let Answer { value: Standing { member, ttl_seconds }, sent } = tokio::select! {
             biased;
             why = &mut stop => return Err(Failure::new(format_args!("{why} while waiting for {name}"))),
             granted = self.acquire() => granted?,
+            never = explanation => match never {},
         };
         let client = self.client.clone();
         let request = renew_request(name, &member);
@@ -131,7 +134,7 @@ impl LockRequest<'_> {
             request_id: self.id.clone(),
             lock_delay_seconds: args.lock_delay,
             min_hold_seconds: args.min_hold,
-            label: args.label.clone(),
+            label: Some(args.label.clone().unwrap_or_else(owner::label)),
         };
         let time_left = if args.kind == Kind::Token { Duration::ZERO } else { self.time_left() };
         let schedule =

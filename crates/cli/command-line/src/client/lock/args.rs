@@ -38,7 +38,7 @@ pub struct LockArgs {
     /// Keep the lock taken for at least this long, even if the command ends sooner
     #[arg(long, value_name = "DURATION", value_parser = crate::duration::seconds(0..=u32::MAX))]
     pub(super) min_hold: Option<u32>,
-    /// What `althing locks` shows about this holder
+    /// What `althing locks` shows about this holder [default: user, host and process id]
     #[arg(long, value_name = "TEXT")]
     pub(super) label: Option<String>,
     /// The command to run while holding the lock [default: hold it until interrupted]

@@ -2,12 +2,14 @@
 
 use std::process::ExitCode;
 
+use lock_service::Claim;
 use process_kit::shutdown_requested;
 use tokio::process::Command;
 
 use super::args::LockArgs;
 use super::hedging::HedgedClient;
 use super::holder::{self, lost};
+use super::owner;
 use super::queue::{Candidate, is_broken, notice_break};
 use crate::failure::{Failure, Outcome};
 use client::Client;
@@ -29,8 +31,11 @@ async fn hold(
     candidate: &mut Candidate<'_>,
 ) -> Outcome {
     let mut stop = shutdown_requested(false);
+    let claim = Claim::labelled(owner::label(), timing::unix_now().as_millis() as u64).encode();
+    let claim = String::from_utf8_lossy(&claim);
     let held = tokio::select! {
-        held = candidate.acquire("", args.ttl) => held?,
+        held = candidate.acquire(&claim, args.ttl) => held?,
+        never = owner::explain_wait(client.current(), &args.name) => match never {},
         why = &mut stop => return Err(Failure::new(format_args!("{why} while waiting for {}", args.name))),
     };
     let code = tokio::select! {

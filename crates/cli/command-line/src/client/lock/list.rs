@@ -2,6 +2,8 @@
 
 use std::process::ExitCode;
 
+use api_types::DEFAULT_KEYSPACE;
+use api_types::work::WorkListing;
 use clap::{Args, Subcommand};
 use lock_service::api::{Break, Broken, Listing, Member, State};
 use serde_json::json;
@@ -11,7 +13,9 @@ use crate::client::show::confirm;
 use crate::failure::{Failure, Outcome};
 use crate::output::{self, faint, readable};
 use crate::table::Table;
+use crate::work;
 use client::Client;
+use client::api::unless_not_found;
 
 /// `althing locks`.
 #[derive(Clone, Debug, Args)]
@@ -78,25 +82,56 @@ async fn list(client: &Client, args: &Filter) -> Outcome {
     if client.json {
         return output::json(&json!(listing));
     }
-    if listing.locks.is_empty() {
+    if !listing.locks.is_empty() {
+        let mut table = Table::new(&["lock", "kind", "state", "fence", "lease", "owner", "age"]);
+        for lock in &listing.locks {
+            lock.holders
+                .iter()
+                .chain(&lock.waiters)
+                .for_each(|member| table.add_row(row(&lock.name, member)));
+        }
+        output::line(table)?;
+    }
+    if listing.more {
+        output::line(faint("… more locks: narrow the list with NAME --prefix"))?;
+    }
+    let others = held_elsewhere(client, args).await;
+    if !others.work.is_empty() {
+        let gap = if listing.locks.is_empty() { "" } else { "\n" };
+        output::line(format_args!("{gap}{}", work::table(&others.work)))?;
+    } else if listing.locks.is_empty() && others.unread.is_empty() {
         match &args.name {
             Some(name) => eprintln!("no locks are held that match {name:?}"),
             None => eprintln!("no locks are held"),
         }
-        return Ok(ExitCode::SUCCESS);
     }
-    let mut table = Table::new(&["lock", "kind", "state", "fence", "lease", "label"]);
-    for lock in &listing.locks {
-        lock.holders.iter().chain(&lock.waiters).for_each(|member| table.add_row(row(&lock.name, member)));
-    }
-    output::line(table)?;
-    if listing.more {
-        output::line(faint("… more locks: narrow the list with NAME --prefix"))?;
-    }
+    work::warn_of_gaps(&others);
     Ok(ExitCode::SUCCESS)
 }
 
-fn row(name: &str, member: &Member) -> [String; 6] {
+/// Consul's locks, ZooKeeper's and those of other keyspaces, unless the command names a keyspace.
+async fn held_elsewhere(client: &Client, args: &Filter) -> WorkListing {
+    let mut listing = WorkListing::default();
+    if client.keyspace().is_some() {
+        return listing;
+    }
+    // An older member has no such route.
+    match unless_not_found(
+        work::read(client, &[("kind", Some("lock")), ("prefix", args.name.as_deref())]).await,
+    ) {
+        Ok(found) => listing = found.unwrap_or_default(),
+        Err(failure) => {
+            listing.lacks("the other locks".to_owned(), Failure::from(failure).what().to_string())
+        }
+    }
+    listing.work.retain(|work| {
+        work.keyspace.as_deref() != Some(DEFAULT_KEYSPACE)
+            && args.name.as_ref().is_none_or(|name| args.prefix || *name == work.id)
+    });
+    listing
+}
+
+fn row(name: &str, member: &Member) -> [String; 7] {
     let kind = member
         .permits
         .map_or_else(|| member.kind.name().to_owned(), |permits| format!("semaphore of {permits}"));
@@ -107,8 +142,10 @@ fn row(name: &str, member: &Member) -> [String; 6] {
         State::Expired if member.min_hold_seconds.is_some() => "kept for its least holding time".to_owned(),
         State::Expired => "expired, in lock-delay".to_owned(),
     };
-    let label = readable(member.label.as_deref().unwrap_or_default().as_bytes());
-    [readable(name.as_bytes()), kind, state, member.fence.to_string(), member.lease.to_string(), label]
+    let owner = readable(member.owner().unwrap_or_default().as_bytes());
+    let now_ms = timing::unix_now().as_millis() as u64;
+    let age = work::age(member.since_ms.map(|since_ms| now_ms.saturating_sub(since_ms)));
+    [readable(name.as_bytes()), kind, state, member.fence.to_string(), member.lease.to_string(), owner, age]
 }
 
 async fn break_lock(client: &Client, request: Break) -> Outcome {

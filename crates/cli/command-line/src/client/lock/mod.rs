@@ -11,6 +11,7 @@ pub mod guard;
 pub(super) mod hedging;
 mod holder;
 pub mod list;
+mod owner;
 pub(super) mod queue;
 
 pub use args::LockArgs;
@@ -19,12 +20,20 @@ use tokio::process::Command;
 
 use super::ClientArgs;
 use crate::failure::Outcome;
+use crate::output;
 
 /// Holds a lock.
 ///
 /// # Errors
 /// The cluster's refusal, a command that cannot be started, a lease that was lost.
 pub fn run(options: &ClientArgs, args: &LockArgs) -> Outcome {
+    // It looks like a verb, but released programs may use it as a name.
+    if matches!(args.name.as_str(), "list" | "ls") && args.command.is_empty() {
+        output::warning(format_args!(
+            "this takes a lock called {:?}; to list the locks, press Ctrl-C and run `althing locks`",
+            args.name
+        ));
+    }
     let job = job_command(options, &args.command);
     let client = options.client()?;
     process_kit::block_on(match args.is_plain() {
