@@ -38,7 +38,7 @@ async function bundle(application) {
     outdir: "out",
     bundle: true,
     minify: true,
-    format: "esm",
+    format: application === "dashboard" ? "iife" : "esm",
     target: ["chrome123", "firefox120", "safari17.5"],
     metafile: true,
     write: false,

@@ -1,6 +1,7 @@
 // Chooses between the login form and the pages.
 
 import { useEffect, useState } from "preact/hooks";
+import { Confirmations } from "./components/actions";
 import { Problem } from "./components/states";
 import { onCredentialsChange, type Session } from "./lib/api";
 import { usePoll } from "./lib/poll";
@@ -22,7 +23,11 @@ function Gate() {
     return <Login />;
   }
   if (session) {
-    return <Shell session={session} />;
+    return (
+      <Confirmations>
+        <Shell session={session} />
+      </Confirmations>
+    );
   }
   return <main class="centered">{error && <Problem error={error} />}</main>;
 }

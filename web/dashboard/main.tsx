@@ -6,6 +6,7 @@ import "./styles/controls.css";
 import "./styles/states.css";
 import "./styles/pages.css";
 import "./styles/timelines.css";
+import "./styles/work.css";
 
 import { render } from "preact";
 import { spellControlsWhenRendering } from "../shared/text";

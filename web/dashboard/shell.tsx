@@ -18,8 +18,10 @@ import type { PageProps } from "./pages/props";
 import { SagasPage } from "./pages/sagas";
 import { ServicesPage } from "./pages/services/page";
 import { ShardsPage } from "./pages/shards";
+import { SubscriptionsPage } from "./pages/subscriptions";
 import { TracesPage } from "./pages/traces/page";
 import { TransactionsPage } from "./pages/transactions/page";
+import { WorkPage } from "./pages/work";
 
 interface Page {
   /** Its name in the address, and its icon. */
@@ -33,9 +35,11 @@ const PAGES: Page[] = [
   HOME,
   { name: "shards", title: "Shards", Content: ShardsPage },
   { name: "keys", title: "Keys", Content: KeysPage },
+  { name: "work", title: "Open work", Content: WorkPage },
   { name: "locks", title: "Locks", Content: LocksPage },
   { name: "transactions", title: "Transactions", Content: TransactionsPage },
   { name: "sagas", title: "Sagas", Content: SagasPage },
+  { name: "subscriptions", title: "Subscriptions", Content: SubscriptionsPage },
   { name: "services", title: "Services", Content: ServicesPage },
   { name: "traces", title: "Traces", Content: TracesPage },
   { name: "anomalies", title: "Anomalies", Content: AnomaliesPage },

@@ -6,6 +6,8 @@ function circle(x: number, y: number, radius: number): string {
 
 const PATHS = {
   cluster: `${circle(12, 6, 2.75)}${circle(5.5, 18, 2.75)}${circle(18.5, 18, 2.75)}M10.6 8.5l-3.8 7M13.4 8.5l3.8 7M8.3 18h7.4`,
+  work: `${circle(12, 12, 9)}M12 7v5l3.5 2`,
+  subscriptions: "M3.5 6h17v12h-17zM3.5 7l8.5 6.5L20.5 7",
   shards: "M4 4h6.5v6.5H4zM13.5 4H20v6.5h-6.5zM4 13.5h6.5V20H4zM13.5 13.5H20V20h-6.5z",
   sagas: "M3 19h5v-5h5V9h5V4.5M15 7l3-3 3 3",
   keys: `${circle(8, 16, 4)}M11 13l9-9M16.5 7.5l3 3`,

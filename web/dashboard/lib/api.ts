@@ -4,6 +4,10 @@ const BASE = "../althing/v1/";
 /** Leads from `BASE` to the root of the port, where Consul's and dtm's APIs are. */
 export const ROOT = "../../";
 const TIMEOUT_MS = 8000;
+/** A change may wait for an election, or call a subscriber. */
+const CHANGE_TIMEOUT_MS = 30_000;
+/** Tells this page from another site's, behind a proxy that rewrites `Host`. */
+const OWN_PAGE = { "althing-same-origin": "1" };
 
 /** Kept for this tab alone, and never in a cookie. */
 const TOKEN_KEY = "althing-token";
@@ -54,14 +58,14 @@ export function get<T>(path: string, signal: AbortSignal): Promise<T> {
   return call(path, { signal: AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT_MS)]) });
 }
 
-export function send<T>(method: "POST" | "DELETE", path: string, body?: object): Promise<T> {
-  return call(path, { method, body: JSON.stringify(body), signal: AbortSignal.timeout(TIMEOUT_MS) });
+export function send<T>(method: "POST" | "PUT" | "DELETE", path: string, body?: object): Promise<T> {
+  return call(path, { method, body: JSON.stringify(body), signal: AbortSignal.timeout(CHANGE_TIMEOUT_MS) });
 }
 
 async function call<T>(path: string, request: RequestInit): Promise<T> {
   const token = sessionStorage.getItem(TOKEN_KEY);
   const response = await fetch(BASE + path, {
-    headers: token === null ? {} : { authorization: `Bearer ${token}` },
+    headers: token === null ? OWN_PAGE : { ...OWN_PAGE, authorization: `Bearer ${token}` },
     ...request,
     cache: "no-store",
   });
@@ -72,7 +76,7 @@ async function call<T>(path: string, request: RequestInit): Promise<T> {
 }
 
 export async function logIn(name: string, password: string): Promise<void> {
-  const response = await fetch(`${BASE}dashboard/session`, { method: "POST", body: JSON.stringify({ name, password }) });
+  const response = await fetch(`${BASE}dashboard/session`, { method: "POST", headers: OWN_PAGE, body: JSON.stringify({ name, password }) });
   sessionStorage.setItem(TOKEN_KEY, (await read<{ token: string }>(response)).token);
   dispatchEvent(new Event(CREDENTIALS_EVENT));
 }

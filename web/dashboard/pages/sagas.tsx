@@ -3,6 +3,7 @@
 import { Badge, Card, type Column, Facts, Table, type Tone } from "../components/basics";
 import { Pager, Search, Tabs } from "../components/controls";
 import { Empty, Loaded, Notice, Problem } from "../components/states";
+import { StateBadge, WorkOf } from "../components/work";
 import { get, ROOT, withQuery } from "../lib/api";
 import { NONE, plural, time } from "../lib/format";
 import { link, navigate } from "../lib/location";
@@ -28,6 +29,7 @@ interface Saga {
   gid: string;
   trans_type: string;
   status: Status;
+  in_doubt?: boolean;
   create_time: string;
   update_time: string;
   next_cron_time?: string;
@@ -115,21 +117,21 @@ function Row({ saga, href, isSelected }: { saga: Saga; href: string; isSelected:
             {at(saga.create_time)} · {saga.trans_type}
           </small>
         </span>
-        <StatusBadge status={saga.status} />
+        <SagaBadge saga={saga} />
       </a>
     </li>
   );
 }
 
 function Details({ gid }: { gid: string }) {
-  const polled = usePoll<{ transaction: Saga | null; branches: Call[] }>(withQuery(`${API}/query`, { gid }), INTERVAL_MS);
-  const status = polled.data?.transaction?.status;
+  const polled = usePoll<{ transaction: Saga | null; branches: Call[]; may_be_lost?: boolean }>(withQuery(`${API}/query`, { gid }), INTERVAL_MS);
+  const shown = polled.data?.transaction;
   return (
-    <Card title={<span class="mono wrap">{gid}</span>} aside={status && <StatusBadge status={status} />}>
+    <Card title={<span class="mono wrap">{gid}</span>} aside={shown && <SagaBadge saga={shown} />}>
       <Loaded polled={polled}>
-        {({ transaction: saga, branches }) => {
+        {({ transaction: saga, branches, may_be_lost }) => {
           if (!saga) {
-            return <Empty icon="search" title="No saga has this id" />;
+            return <Empty icon="search" title="No saga has this id">{may_be_lost && "It may have run before the cluster went back in time."}</Empty>;
           }
           const reason = saga.rollback_reason ?? saga.last_error;
           // dtm lists a branch's undo before its forward call.
@@ -138,6 +140,7 @@ function Details({ gid }: { gid: string }) {
             <>
               <Facts facts={[["Type", saga.trans_type], ["Created", at(saga.create_time)], ["Updated", at(saga.update_time)], ["Next attempt", at(saga.next_cron_time)], ["User", saga.user]]} />
               {reason && <Notice tone="warning">{reason}</Notice>}
+              {saga.status !== "succeed" && saga.status !== "failed" && <WorkOf kind="saga" name={`dtm/${gid}`} />}
               <Table label="Calls" columns={COLUMNS} rows={calls} rowKey={({ branch_id, op }) => `${branch_id} ${op}`} />
             </>
           );
@@ -152,6 +155,10 @@ function Result({ call: { status, failed_attempts } }: { call: Call }) {
     return <StatusBadge status={status} />;
   }
   return failed_attempts ? <Badge tone="warning">{plural(failed_attempts, "failed attempt")}</Badge> : <>{NONE}</>;
+}
+
+function SagaBadge({ saga }: { saga: Saga }) {
+  return saga.in_doubt ? <StateBadge state="in_doubt" /> : <StatusBadge status={saga.status} />;
 }
 
 function StatusBadge({ status }: { status: Status }) {

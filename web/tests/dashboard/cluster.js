@@ -46,7 +46,7 @@ function isFree(port) {
 }
 
 /** The first port from `first` on that is free at each of `offsets`. */
-async function freePort(first, offsets = [0]) {
+export async function freePort(first, offsets = [0]) {
   for (let port = first; ; port += 1) {
     if ((await Promise.all(offsets.map((offset) => isFree(port + offset)))).every(Boolean)) {
       return port;

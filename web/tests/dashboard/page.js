@@ -2,13 +2,19 @@
 
 import { openPage, useFreshBundle } from "../support/browser.js";
 
-export const PAGES = ["Cluster", "Shards", "Keys", "Locks", "Transactions", "Sagas", "Services", "Traces", "Anomalies"];
+export const PAGES = ["Cluster", "Shards", "Keys", "Open work", "Locks", "Transactions", "Sagas", "Subscriptions", "Services", "Traces", "Anomalies"];
 
 export async function openDashboard(browser, url, options) {
   const opened = await openPage(browser, options);
   await useFreshBundle(opened.page, "frontends/dashboard/assets");
   await opened.page.goto(`${url}/ui/`);
   return opened;
+}
+
+export async function logIn(page, name, password) {
+  await page.getByLabel("User name").fill(name);
+  await page.getByLabel("Password").fill(password);
+  await page.keyboard.press("Enter");
 }
 
 export async function goTo(page, title) {

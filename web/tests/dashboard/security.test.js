@@ -6,7 +6,7 @@ import http from "node:http";
 import { after, before, test } from "node:test";
 import { launchBrowser, openPage, screenshot } from "../support/browser.js";
 import { eventually, startCluster } from "./cluster.js";
-import { goTo, keyList, openDashboard, see } from "./page.js";
+import { goTo, keyList, logIn, openDashboard, see } from "./page.js";
 
 let browser, cluster, site;
 
@@ -45,12 +45,6 @@ function acquireFrom(page, name) {
 
 function readFrom(page, path) {
   return page.evaluate((url) => fetch(url).then((response) => response.status, () => "blocked"), cluster.url + path);
-}
-
-async function logIn(page, name, password) {
-  await page.getByLabel("User name").fill(name);
-  await page.getByLabel("Password").fill(password);
-  await page.keyboard.press("Enter");
 }
 
 test("another site can neither write nor read, unless --cors names it", async () => {
@@ -161,7 +155,7 @@ test("with authentication on, a user logs in and sees only what their roles allo
 });
 
 test("without a login, no route of the dashboard gives data", async () => {
-  for (const path of ["dashboard/cluster", "dashboard/gateways", "dashboard/history", "dashboard/services", "dashboard/keys", "dashboard/value?key=app/color", "doctor"]) {
+  for (const path of ["dashboard/cluster", "dashboard/gateways", "dashboard/history", "dashboard/services", "dashboard/keys", "dashboard/value?key=app/color", "doctor", "work", "work/locks", "work/sagas", "work/deliveries"]) {
     assert.equal((await fetch(`${cluster.url}/althing/v1/${path}`)).status, 401, path);
   }
 });

@@ -11,13 +11,16 @@ export const WIDE = { width: 1360, height: 860 };
 export const LAPTOP = { width: 1366, height: 800 };
 export const NARROW = { width: 390, height: 800 };
 
+/** A name for loopback. Browsers send it the headers that they would send to another machine. */
+export const PROXY_HOST = "ops.test";
+
 /** The binary under test. */
 export const ALTHING = process.env.ALTHING ?? path.join(import.meta.dirname, "../../../target/debug/althing");
 
 export function launchBrowser() {
   return chromium.launch({
     executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium",
-    args: ["--disable-background-networking", "--disable-component-update", "--disable-gpu"],
+    args: ["--disable-background-networking", "--disable-component-update", "--disable-gpu", "--no-proxy-server", `--host-resolver-rules=MAP ${PROXY_HOST} 127.0.0.1`],
   });
 }
 
@@ -41,7 +44,7 @@ export async function openPage(browser, options = {}) {
     return dialog.dismiss();
   });
   await context.route(
-    (url) => !["127.0.0.1", "localhost"].includes(url.hostname),
+    (url) => !["127.0.0.1", "localhost", PROXY_HOST].includes(url.hostname),
     (route) => {
       problems.push(`request to elsewhere: ${route.request().url()}`);
       return route.abort();

@@ -105,9 +105,15 @@ function linkTo({ subject }: Diagnosis): string | undefined {
     case "service":
       return link("services", { service: id });
     case "saga":
-      return link("sagas", { gid: id });
+      return id === null ? link("work", { kind: "saga" }) : link("sagas", { gid: id });
     case "transaction":
       return link("transactions", { open: "true", id });
+    case "lock":
+      return link("work", { kind: "lock" });
+    case "delivery":
+      return link("subscriptions");
+    case "fork":
+      return link("work");
     default:
       return undefined;
   }

@@ -14,6 +14,13 @@ export interface Summary {
   request_id: string | null;
 }
 
+export interface Listing {
+  traces: Summary[];
+  unreachable: string[];
+  /** For each class of traces, the time before which some may be missing. It is unknown below cluster version 6. */
+  reach: Record<`${"error" | "slow" | "sampled" | "recent"}_unix_us`, number> | null;
+}
+
 export type Pairs = [key: string, value: string][];
 
 export interface Span {
@@ -41,8 +48,8 @@ export interface Piece {
 }
 
 export interface Trace extends Summary {
-  dropped_spans: number;
-  unreachable: string[];
+  /** Why it may lack spans. */
+  incomplete: { kind: string; message: string }[];
   /** Depth first, by start. */
   spans: Span[];
   critical_path: Piece[];

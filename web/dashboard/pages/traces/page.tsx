@@ -6,7 +6,7 @@ import { integer, time } from "../../lib/format";
 import { link, navigate } from "../../lib/location";
 import { usePoll } from "../../lib/poll";
 import type { PageProps } from "../props";
-import { micros, type Summary } from "./model";
+import { type Listing, micros, type Summary } from "./model";
 import { Waterfall } from "./waterfall";
 
 const INTERVAL_MS = 3000;
@@ -32,7 +32,7 @@ function TraceList({ query }: { query: Partial<Record<string, string>> }) {
   // The end includes its whole minute.
   const times = { from_ms: Date.parse(from) || null, to_ms: Date.parse(to) + 59_999 || null };
   const path = withQuery("traces", { reason, service, [searchParameter(search)]: search, ...times, limit: LIST_LENGTH });
-  const listing = usePoll<{ traces: Summary[]; unreachable: string[] }>(path, INTERVAL_MS, pause.isPaused);
+  const listing = usePoll<Listing>(path, INTERVAL_MS, pause.isPaused);
   const tabs = FILTERS.map(([title, own]) => ({ title, href: link("traces", { ...query, reason: own }), isCurrent: own === reason }));
   const set = (name: string) => (text: string) => navigate(link("traces", { ...query, [name]: text.trim() }));
   return (
@@ -48,7 +48,7 @@ function TraceList({ query }: { query: Partial<Record<string, string>> }) {
         <TimeField label="To" value={to} onChange={set("to")} />
       </div>
       <Loaded polled={listing}>
-        {({ traces, unreachable }) => (
+        {({ traces, unreachable, reach }) => (
           <>
             <Unanswered members={unreachable} />
             {traces.length === 0 ? (
@@ -60,11 +60,20 @@ function TraceList({ query }: { query: Partial<Record<string, string>> }) {
                 <Table label="Traces" columns={columns(traces)} rows={traces} rowKey={(trace) => trace.trace_id} />
               </div>
             )}
+            <p class="muted">{describeReach(reach)}</p>
           </>
         )}
       </Loaded>
     </>
   );
+}
+
+function describeReach(reach: Listing["reach"]): string {
+  if (!reach) {
+    return "Below cluster version 6, a search may miss traces that the members hold.";
+  }
+  const [error, slow, sampled, recent] = [reach.error_unix_us, reach.slow_unix_us, reach.sampled_unix_us, reach.recent_unix_us].map((us) => time(us / 1000));
+  return `A search reaches back to ${error} for errors, ${slow} for slow traces, ${sampled} for sampled ones and ${recent} for the rest.`;
 }
 
 /** Which of the API's filters a text is for. */

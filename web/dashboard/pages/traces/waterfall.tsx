@@ -3,9 +3,9 @@
 import { useState } from "preact/hooks";
 import { Badge, Card, Facts, seriesToken, Swatch } from "../../components/basics";
 import { Icon } from "../../components/icons";
-import { Loaded, Notice, Unanswered } from "../../components/states";
+import { Loaded, Notice } from "../../components/states";
 import { placed, Ruler } from "../../components/timeline";
-import { integer, percent, plural, time } from "../../lib/format";
+import { integer, percent, time } from "../../lib/format";
 import { link } from "../../lib/location";
 import { usePoll } from "../../lib/poll";
 import { micros, type Pairs, type Span, type Trace } from "./model";
@@ -38,7 +38,11 @@ function Content({ trace }: { trace: Trace }) {
   const largest = trace.spans.toSorted((a, b) => b.critical_us - a.critical_us).slice(0, LARGEST_SHOWN);
   return (
     <>
-      <Unanswered members={trace.unreachable} />
+      {trace.incomplete.map(({ kind, message }) => (
+        <Notice key={kind} tone="warning">
+          Incomplete: {message}.
+        </Notice>
+      ))}
       <Card title={<span class="wrap">{trace.name}</span>} aside={trace.error !== null && <Badge tone="bad">error</Badge>}>
         <Facts
           facts={[
@@ -74,7 +78,6 @@ function Content({ trace }: { trace: Trace }) {
             <SpanRow key={span.span_id} span={span} trace={trace} token={tokenOf(span)} />
           ))}
         </div>
-        {trace.dropped_spans > 0 && <footer class="muted">{plural(trace.dropped_spans, "more span")} did not fit. The root, the errors and the longest spans are kept.</footer>}
       </Card>
     </>
   );

@@ -16,9 +16,12 @@ export interface Event {
 
 export interface Transaction {
   id: string;
+  /** Present if another user had the same `id`. */
+  global_id?: string;
   state: string;
   finished: boolean;
   heuristic: boolean;
+  in_doubt?: boolean;
   protocol: string;
   concurrency: string;
   began_at_ms: number | null;
@@ -32,7 +35,10 @@ export function participant(branch: Branch): string {
   return branch.resource ?? branch.keyspace ?? "";
 }
 
-export function standing({ state, finished, heuristic }: Transaction): { tone: Tone; text: string } {
+export function standing({ state, finished, heuristic, in_doubt }: Transaction): { tone: Tone; text: string } {
+  if (in_doubt) {
+    return { tone: "bad", text: "in doubt" };
+  }
   if (heuristic) {
     return { tone: "bad", text: "heuristic damage" };
   }

@@ -2,6 +2,7 @@ import { useMemo } from "preact/hooks";
 import { Badge, Card, Facts } from "../../components/basics";
 import { Search, Tabs, usePause } from "../../components/controls";
 import { Empty, Loaded, Notice } from "../../components/states";
+import { WorkOf } from "../../components/work";
 import { withQuery } from "../../lib/api";
 import { NONE, plural, sentence, time } from "../../lib/format";
 import { althing, link, navigate } from "../../lib/location";
@@ -92,6 +93,7 @@ function Details({ id }: { id: string }) {
               ]}
             />
             {transaction.reason && <Notice tone="warning">{sentence(transaction.reason.message)}</Notice>}
+            {(!transaction.finished || transaction.heuristic) && <WorkOf kind="transaction" name={`tx/${transaction.global_id ?? transaction.id}`} />}
             <Timeline transaction={transaction} />
           </>
         )}
