@@ -12,17 +12,26 @@ pub const LEARNING_SAMPLES: u64 = 100;
 pub const VALUE_MAX: f64 = 1e300;
 
 /// The weighted excess that scores [`ALARM_SCORE`].
-const ALARM_EXCESS: f64 = 0.25;
-/// No alarm follows another within this many samples, or within half as many after any further anomalous sample.
-const QUIET_SAMPLES: u64 = 100;
+const ALARM_EXCESS: f64 = 0.35;
+const HOUR: f64 = 3600.0;
+/// A sample counts for at most this many seconds, so that a sparse series is not forgotten before it is known.
+const INTERVAL_MAX: f64 = HOUR;
+/// Towards the end of an incident, a sample counts for at least this many seconds: the averages of a dense series recover sooner.
+const CALM_INTERVAL_MIN: f64 = 300.0;
+/// The least share of its distance from the mean that an extreme loses with each sample.
+const FADE_MIN: f64 = 5e-5;
+/// No alarm follows another within this time, or within half of it after any further anomalous sample.
+const QUIET: f64 = 8.0 * HOUR;
+/// Averages take a value as at most this many usual ranges outside the usual one, unless the value before it was as far out.
+const OUTLIER_RANGES: f64 = 0.25;
 /// Scores during an incident are multiplied by this, which keeps them below [`ALARM_SCORE`].
 const INCIDENT_FACTOR: f64 = 0.2;
 /// Forecast errors are learnt for this many samples before they count.
 const FORECAST_LEARNING_SAMPLES: u64 = 150;
-/// The forecast learns an incident too, and errs for about this many samples afterwards.
-const ECHO_SAMPLES: u64 = 1024;
+/// The forecast learns some of an incident too, and errs for about this long afterwards.
+const ECHO: f64 = 85.0 * HOUR;
 /// No envelope counts as narrower than this share of the values' range.
-const WIDTH_MIN_SHARE: f64 = 0.2;
+const WIDTH_MIN_SHARE: f64 = 0.3;
 /// What a [`Shortfall`] adds to the weighted excess.
 const SHORTFALL_EXCESS: f64 = 1.0;
 
@@ -58,12 +67,19 @@ pub struct Detector {
     envelopes: [Envelope; FEATURES.len()],
     forecast: Forecast,
     shortfall: Shortfall,
-    /// The time and the value of the last sample.
-    previous: Option<(i64, f64)>,
+    previous: Option<Sample>,
     samples: u64,
     forecasts: u64,
-    /// The sample at which the current incident ends.
-    quiet_until: u64,
+    /// The seconds since the last incident ended; negative while it lasts.
+    calm: f64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    unix_seconds: i64,
+    value: f64,
+    /// See [`Detector::limit`].
+    limited: f64,
 }
 
 /// What the detector says of one sample.
@@ -84,7 +100,7 @@ impl Default for Detector {
             previous: None,
             samples: 0,
             forecasts: 0,
-            quiet_until: 0,
+            calm: ECHO,
         }
     }
 }
@@ -92,24 +108,35 @@ impl Default for Detector {
 impl Detector {
     /// Scores a sample, then learns it. A value that is not a number within [`VALUE_MAX`] is a gap: it scores 0 and is not learnt.
     pub fn observe(&mut self, unix_seconds: i64, value: f64) -> Verdict {
+        self.observe_fading(unix_seconds, value, FADE_MIN)
+    }
+
+    /// The same with another [`FADE_MIN`].
+    pub(crate) fn observe_fading(&mut self, unix_seconds: i64, value: f64, fade_min: f64) -> Verdict {
         let expected = self.expected().unwrap_or((value, value));
         if !(-VALUE_MAX..=VALUE_MAX).contains(&value) {
             return Verdict { score: 0.0, expected };
         }
+        let elapsed = self.previous.map_or(0, |previous| unix_seconds.saturating_sub(previous.unix_seconds));
+        let seconds = (elapsed as f64).clamp(0.0, INTERVAL_MAX);
+        self.calm += seconds.max(CALM_INTERVAL_MIN);
+        let limited = self.limit(value);
         let excess = self.excess(unix_seconds, value);
         self.samples += 1;
         let score = if self.samples <= LEARNING_SAMPLES { 0.0 } else { self.score(excess) };
+        let is_incident = self.calm < 0.0 || limited != value;
+        self.envelopes.iter_mut().for_each(|envelope| envelope.learn(seconds, fade_min, is_incident));
         Verdict { score, expected }
     }
 
     /// The lowest and highest value that are known; `None` before the first sample.
     pub(crate) fn expected(&self) -> Option<(f64, f64)> {
-        self.envelopes[0].known.map(|known| (known.low, known.high))
+        self.envelopes[0].ranges.map(|ranges| (ranges.known.low, ranges.known.high))
     }
 
-    /// Whether a sample would begin an incident if none were under way. Learns nothing.
-    pub(crate) fn would_alarm(&self, unix_seconds: i64, value: f64) -> bool {
-        self.clone().excess(unix_seconds, value) >= ALARM_EXCESS
+    /// The weighted excess that a sample would have. Learns nothing.
+    pub(crate) fn peek_excess(&self, unix_seconds: i64, value: f64) -> f64 {
+        self.clone().excess(unix_seconds, value)
     }
 
     /// The lowest and highest value that are usual at this time of day, if the series has lately stayed far below them.
@@ -119,21 +146,32 @@ impl Detector {
         Some((usual - tolerance, usual + tolerance))
     }
 
+    /// Cuts a lone outlier down, so that it does not linger in the averages and the forecast.
+    fn limit(&self, value: f64) -> f64 {
+        let Some((ranges, previous)) = self.envelopes[0].ranges.zip(self.previous) else { return value };
+        ranges.usual.including(previous.value).limit(value, ranges.usual.width() * OUTLIER_RANGES)
+    }
+
     fn excess(&mut self, unix_seconds: i64, value: f64) -> f64 {
-        let range = self.expected().map_or(0.0, |(low, high)| high - low);
-        let previous = self.previous.replace((unix_seconds, value));
-        let step = previous.map(|(_, previous)| (value - previous).abs());
-        let error = self.forecast.error(unix_seconds, value);
+        let range = self.envelopes[0].ranges.map_or(0.0, |ranges| ranges.usual.width());
+        let limited = self.limit(value);
+        let previous = self.previous.replace(Sample { unix_seconds, value, limited });
+        let step = previous.map(|previous| (limited - previous.limited).abs());
+        let error = self.forecast.error(unix_seconds, limited, range);
         self.forecasts += u64::from(error.is_some());
-        if let Some((usual, (before, _))) = self.forecast.usual(unix_seconds).zip(previous) {
-            self.shortfall.observe(unix_seconds.saturating_sub(before), usual - value, range);
+        if let Some((usual, previous)) = self.forecast.usual(unix_seconds).zip(previous) {
+            self.shortfall.observe(
+                unix_seconds.saturating_sub(previous.unix_seconds),
+                usual - limited,
+                range,
+            );
         }
         let mut sum = if self.missed_range(unix_seconds).is_some() { SHORTFALL_EXCESS } else { 0.0 };
         let has_forecast = self.forecasts > FORECAST_LEARNING_SAMPLES;
-        let is_calm = self.quiet_until == 0 || self.samples >= self.quiet_until + ECHO_SAMPLES;
-        for (envelope, (signal, _, _, weight)) in self.envelopes.iter_mut().zip(FEATURES) {
+        let is_calm = self.calm >= ECHO;
+        for (envelope, (signal, span, _, weight)) in self.envelopes.iter_mut().zip(FEATURES) {
             let (input, counts) = match signal {
-                Signal::Value => (Some(value), true),
+                Signal::Value => (Some(if span == 1 { value } else { limited }), true),
                 Signal::Step => (step, true),
                 Signal::ForecastError => (error, has_forecast),
                 Signal::ForecastDrift => (error, has_forecast && is_calm),
@@ -147,10 +185,10 @@ impl Detector {
     fn score(&mut self, excess: f64) -> f64 {
         // Written so that an infinite excess, which the first change of a constant series has, scores 1.
         let score = 1.0 - ALARM_EXCESS / (ALARM_EXCESS + excess);
-        let is_in_incident = self.samples < self.quiet_until;
+        let is_in_incident = self.calm < 0.0;
         if score >= ALARM_SCORE {
-            let quiet = if is_in_incident { QUIET_SAMPLES / 2 } else { QUIET_SAMPLES };
-            self.quiet_until = self.quiet_until.max(self.samples + quiet);
+            let quiet = if is_in_incident { QUIET / 2.0 } else { QUIET };
+            self.calm = self.calm.min(-quiet);
         }
         if is_in_incident { score * INCIDENT_FACTOR } else { score }
     }
@@ -219,6 +257,45 @@ mod tests {
     }
 
     #[test]
+    fn no_earlier_surge_hides_a_day_without_traffic() {
+        let surges =
+            [vec![12], vec![492], vec![492, 516], Vec::from_iter(490..494), Vec::from_iter(480..504)];
+        for (seed, surge) in (0..30).zip(surges.iter().cycle()) {
+            let alarms = hourly_alarms(seed, &|hour, value| match hour / 24 {
+                70 => value.min(12.0),
+                _ if surge.contains(&hour) => 10.0 * value,
+                _ => value,
+            });
+            assert!(alarms.iter().any(|hour| hour / 24 == 70), "{surge:?}: {alarms:?}");
+        }
+    }
+
+    #[test]
+    fn a_spike_hides_neither_an_outage_on_the_next_day_nor_a_smaller_spike_after_ten_days() {
+        let alarms = hourly_alarms(1, &|hour, value| match hour {
+            494 => 10.0 * value,
+            504..528 => value.min(12.0),
+            734 => 2.0 * value,
+            _ => value,
+        });
+        assert_eq!(Vec::from_iter(alarms.iter().map(|hour| hour / 24)), [20, 21, 30]);
+    }
+
+    #[test]
+    fn the_ordinary_days_after_a_surge_are_no_shortfall() {
+        let alarms =
+            hourly_alarms(1, &|hour, value| if (514..518).contains(&hour) { 10.0 * value } else { value });
+        assert_eq!(alarms, [514]);
+    }
+
+    #[test]
+    fn a_spike_that_comes_every_day_becomes_usual() {
+        let alarms =
+            hourly_alarms(1, &|hour, value| if hour > 480 && hour % 24 == 14 { 10.0 * value } else { value });
+        assert!(alarms[0] == 494 && alarms.iter().all(|hour| hour / 24 < 27), "{alarms:?}");
+    }
+
+    #[test]
     fn a_constant_series_is_quiet_until_it_changes() {
         let mut values = vec![0.1; 1000];
         values[900] = 0.2;
@@ -248,6 +325,17 @@ mod tests {
     #[test]
     fn a_detector_takes_less_than_four_kilobytes() {
         assert!(size_of::<Detector>() < 4000, "{}", size_of::<Detector>());
+    }
+
+    /// The hours with alarms, in 72 days of traffic that peaks at 14 o'clock. `change` gets an hour and its value.
+    fn hourly_alarms(seed: u64, change: &dyn Fn(i64, f64) -> f64) -> Vec<i64> {
+        let mut detector = Detector::default();
+        let alarms = noise(seed, 72 * 24).into_iter().zip(0..).filter(|&(noise, hour): &(f64, i64)| {
+            let rise = (1.0 - (hour % 24 - 14).abs() as f64 / 8.0).max(0.0);
+            detector.observe(3600 * hour, change(hour, 10.0 + 100.0 * rise + 5.0 * noise)).score
+                >= ALARM_SCORE
+        });
+        alarms.map(|(_, hour)| hour).collect()
     }
 
     fn noise(seed: u64, count: usize) -> Vec<f64> {

@@ -9,12 +9,14 @@ const SMOOTHING: f64 = HOUR;
 /// The time constant with which a new worst error becomes tolerated. It is longer than a morning's rise.
 const TOLERANCE_LAG: f64 = 6.0 * HOUR;
 /// The time constant with which the worst error is forgotten.
-const MEMORY: f64 = 30.0 * 24.0 * HOUR;
+const MEMORY: f64 = 10.0 * 24.0 * HOUR;
 /// Errors are only learnt until they cover this many seconds.
 const LEARNING: f64 = 24.0 * HOUR;
 /// The tolerance is this many times the worst known error, plus a share of the values' range.
 const WORST_ERROR_FACTOR: f64 = 1.25;
 const RANGE_SHARE: f64 = 0.1;
+/// No value counts as further above its forecast than this share of the range.
+const SURPLUS_SHARE: f64 = 0.3;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Shortfall {
@@ -33,6 +35,8 @@ impl Shortfall {
         // A sample after a long gap says nothing about the gap.
         let elapsed = (elapsed_seconds as f64).clamp(0.0, HOUR);
         let share = |time_constant: f64| elapsed / (elapsed + time_constant);
+        // A surge says nothing about how far the series may fall.
+        let deficit = deficit.max(-SURPLUS_SHARE * range);
         self.deficit += (deficit - self.deficit) * share(SMOOTHING);
         self.seconds_seen += elapsed;
         self.tolerance = WORST_ERROR_FACTOR * self.known + RANGE_SHARE * range;

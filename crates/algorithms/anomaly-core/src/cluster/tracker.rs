@@ -20,6 +20,10 @@ const MEDIAN_SAMPLES: usize = 5;
 const HISTORY_SAMPLES: usize = 60;
 /// A deviation that lasts for this many samples is learnt as the new normal.
 const NEW_NORMAL_SAMPLES: u32 = 600;
+/// The weighted excess of an abnormal sample. It is less than that of an alarm, since the effect must also be large and last.
+const EXCESS_MIN: f64 = 0.25;
+/// The share of its distance from the mean that an extreme loses with each sample.
+const FADE: f64 = 1e-4;
 /// A series without a sample for this long has no reading.
 const STALE_MS: u64 = 30_000;
 
@@ -88,13 +92,13 @@ impl Tracker {
         let (sensitivity, seconds) = (self.metric.sensitivity(), (now_ms / 1000) as i64);
         let is_abnormal = value > sensitivity.ceiling
             || (self.is_far_outside(seconds, value, &sensitivity)
-                && self.detector.would_alarm(seconds, value));
+                && self.detector.peek_excess(seconds, value) >= EXCESS_MIN);
         self.deviation.add(now_ms, is_abnormal, sensitivity.persistence);
         // Members' disks are alike as a rule. Their loads and their distances from each other are not.
         let is_high = self.metric == Metric::LogSync && value > sensitivity.margin;
         self.high.add(now_ms, is_high, sensitivity.persistence);
         if !is_abnormal || (self.deviation.length >= NEW_NORMAL_SAMPLES && value <= sensitivity.ceiling) {
-            self.detector.observe(seconds, value);
+            self.detector.observe_fading(seconds, value, FADE);
             self.learnt = self.learnt.saturating_add(1);
         }
     }
