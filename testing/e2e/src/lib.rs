@@ -49,6 +49,7 @@ pub mod request_costs;
 pub mod rights;
 pub mod sagas;
 pub mod settings;
+pub mod symptoms;
 pub mod tracing;
 pub mod transactions;
 pub mod upgrade;

@@ -69,6 +69,8 @@ enum Suite {
     Anomalies(e2e::anomalies::AnomaliesOptions),
     /// Stalled and cut-off replicas send their clients away, and wrong clocks do no lasting harm.
     Health,
+    /// `doctor` names failing requests on each port, settings that differ, and obstacles to a restart.
+    Symptoms,
     /// No port runs an abandoned write after a freeze, and increments add up through a rolling restart.
     Lifecycle,
     /// `can-stop`, leaders and `doctor` under a dropped port, a starved leader, packet loss and other hidden faults.
@@ -175,6 +177,7 @@ fn main() -> anyhow::Result<()> {
         Suite::Upgrade(options) => e2e::upgrade::run(&althing, &options),
         Suite::Rights(options) => e2e::rights::run(&althing, &options),
         Suite::Health => e2e::health::run(&althing),
+        Suite::Symptoms => e2e::symptoms::run(&althing),
         Suite::Lifecycle => e2e::lifecycle::run(&althing),
         Suite::MeasuredHealth(options) => e2e::measured_health::run(&althing, &options),
         Suite::LockQueues => e2e::locks::long_queues(&althing),

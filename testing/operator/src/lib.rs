@@ -6,6 +6,7 @@ mod change;
 pub mod doctor;
 pub mod measured;
 mod requests;
+pub mod symptoms;
 
 use cluster::{Client, Cluster};
 use rustix::process::Signal;

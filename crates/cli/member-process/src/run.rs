@@ -78,6 +78,9 @@ pub fn run(mut settings: Settings, host: Host) -> Outcome {
         Member::start(config.clone(), models, services)
     };
     let member = started.map_err(|fault| failure(fault, &config, host.restart))?;
+    if let Some(rehearsal) = crate::rehearsal::of(&settings, &config) {
+        member.rehearse_restarts_with(rehearsal);
+    }
     runtime.block_on(serve(member, &config, pending, host))
 }
 

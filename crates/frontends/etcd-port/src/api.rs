@@ -137,10 +137,12 @@ impl Client {
             Ok(Found::Elsewhere(remote)) if is_served_grpc => Box::pin(remote.grpc(upstreams, request)).await,
             Ok(Found::Elsewhere(remote)) => Box::pin(remote.http(connection, request)).await,
             Err(error) if is_grpc(&request) => {
+                note_missing(&error);
                 Box::pin(route_without_keyspace(&contexts.default, &mut request, errors::of_keyspace(error)))
                     .await
             }
             Err(error) => {
+                note_missing(&error);
                 let is_passing = matches!(error, KeyspaceError::Unavailable(_));
                 let status = if is_passing { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::NOT_FOUND };
                 text_response(status, format!("{error}\n")).map(from_routes)
@@ -180,5 +182,11 @@ impl Client {
             return Ok(Found::Elsewhere(Remote { default, forwarder, group }));
         }
         self.contexts.find(name).await.map(Found::Here)
+    }
+}
+
+fn note_missing(error: &KeyspaceError) {
+    if matches!(error, KeyspaceError::NotFound(_)) {
+        serving::refusals::note_failure("etcd requests", crate::failures::NO_KEYSPACE);
     }
 }

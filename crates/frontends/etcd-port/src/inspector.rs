@@ -6,11 +6,13 @@ use std::time::Duration;
 use etcd_proto::etcdserverpb as pb;
 use futures_util::future::BoxFuture;
 use metrics::{Counter, HistogramSnapshot};
+use serving::failures::RequestKind;
 use serving::health::{Condition, ErrorKind, Report, Requests};
 use serving::prometheus::{Collector, Text};
 use tonic::Code;
 
 use crate::call::Call;
+use crate::context::ServerContext;
 use crate::keyspace_contexts::Contexts;
 use crate::method::Method;
 use crate::{endpoints, maintenance};
@@ -73,7 +75,9 @@ impl Collector for Inspector {
 
     /// The key-value requests in all keyspaces that exist now, and those that are full. `default` has an alarm for that instead.
     fn report_health(&self, report: &mut Report) {
+        report.prompt_services.insert(keyspaces::ETCD);
         for context in self.contexts().iter().flat_map(|contexts| contexts.all()) {
+            report_failures(&context, report);
             if let Some(other) = context.other.as_ref().filter(|_| context.quota.is_exceeded()) {
                 report.add(keyspace_full(&other.group.keyspace));
             }
@@ -99,6 +103,19 @@ impl Collector for Inspector {
             }
         }
     }
+}
+
+fn report_failures(context: &ServerContext, report: &mut Report) {
+    let keyspace = context.other.as_ref().map_or(keyspaces::DEFAULT, |other| &other.group.keyspace);
+    let kind = |name: &str| RequestKind::named(format!("etcd {name}")).in_keyspace(keyspace);
+    let metrics = &context.metrics;
+    for (method, rpc) in Method::ALL.iter().zip(&metrics.rpcs) {
+        rpc.failures
+            .report(report, &|| (kind(&format!("{} requests", method.describe().1)), rpc.started.get()));
+    }
+    metrics.past_reads.report(report, &|| kind("reads of a given revision"));
+    metrics.watches.report(report, &|| kind("watches"));
+    metrics.renewals.report(report, &|| kind("renewals of leases"));
 }
 
 fn keyspace_full(name: &str) -> Condition {

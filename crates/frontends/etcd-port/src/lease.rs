@@ -180,5 +180,9 @@ async fn renew(context: Arc<ServerContext>, id: i64) -> Answer {
     let header = Some(context.header_now());
     let renewed = context.handle.lease_renew(id, context.config.request_timeout()).await;
     let ttl = renewed.map_err(errors::of_barrier)?.map_or(0, |lease| lease.granted_seconds);
+    context.metrics.renewals.all.add(1);
+    if ttl == 0 {
+        context.metrics.renewals.failures.add(crate::failures::LEASE_LOST);
+    }
     Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
 }

@@ -30,6 +30,7 @@ mod convert;
 mod encode;
 mod endpoints;
 mod errors;
+mod failures;
 mod forward;
 #[cfg(development)]
 pub mod fuzzing;

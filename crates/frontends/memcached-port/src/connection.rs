@@ -235,7 +235,15 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
         let users = &self.users;
         match users.log_in(self.peer.address.ip(), user, password).await {
             Ok(caller) => self.caller = caller,
-            Err(LoginError::WrongPassword) => return Ok(!users.is_enabled()),
+            Err(LoginError::WrongPassword) if !users.is_enabled() => {}
+            Err(LoginError::WrongPassword) => {
+                serving::refusals::note(
+                    "memcached",
+                    "an authentication failure",
+                    serving::health::ErrorKind::Credentials,
+                );
+                return Ok(false);
+            }
             Err(error) => return Err(Unavailable::of(error)),
         }
         Ok(true)

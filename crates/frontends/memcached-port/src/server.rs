@@ -68,7 +68,7 @@ impl Memcached {
 
 impl Collector for Memcached {
     fn report_health(&self, report: &mut Report) {
-        self.0.stats.requests.report("memcached", report);
+        self.0.stats.report_health(report);
     }
 
     fn write_metrics(&self, text: &mut Page) {

@@ -5,11 +5,15 @@ use std::time::Instant;
 use metrics::Counter;
 use redis_machine::memcached::{Action, Reply, Status};
 use redis_store::{Summary, unix_ms};
+use serving::failures::{Failures, Reason, RequestKind};
+use serving::health::Report;
 use serving::prometheus::Text;
 
 use crate::command::VERSION;
 
 pub(crate) type Lines = Vec<(&'static str, String)>;
+
+const OUT_OF_MEMORY: Reason = Reason::failure("out of memory", "raise the keyspace's limit, or let it evict");
 
 /// What an operation counts as.
 #[derive(Clone, Copy)]
@@ -43,6 +47,7 @@ struct Results {
     done: Counter,
     missed: Counter,
     refused: Counter,
+    failures: Failures,
 }
 
 pub(crate) struct Stats {
@@ -51,6 +56,13 @@ pub(crate) struct Stats {
     pub connections_total: Counter,
     pub requests: serving::health::RequestCounters,
     results: [Results; CLASSES.len()],
+}
+
+/// Counts a value that a decoder has refused.
+pub(crate) fn note_too_large() {
+    let reason =
+        Reason::rejection("object too large for cache", "store less, or raise the keyspace's item-bytes");
+    serving::refusals::note_failure("memcached writes", reason);
 }
 
 impl Class {
@@ -85,14 +97,32 @@ impl Stats {
     }
 
     pub(crate) fn count(&self, class: Class, reply: &Reply) {
-        if reply.status == Status::OutOfMemory {
-            self.requests.record_error("out of memory");
-        }
         let results = &self.results[class as usize];
         match reply.status {
             Status::Done => results.done.add(1),
             Status::NotFound => results.missed.add(1),
-            _ => results.refused.add(1),
+            status => {
+                results.refused.add(1);
+                if status == Status::OutOfMemory {
+                    self.requests.record_error(OUT_OF_MEMORY.error);
+                    results.failures.add(OUT_OF_MEMORY);
+                } else if status == Status::NotNumeric {
+                    results.failures.add(Reason::mistake("the value is not a number"));
+                }
+            }
+        }
+    }
+
+    pub(crate) fn report_health(&self, report: &mut Report) {
+        self.requests.report("memcached", report);
+        report.prompt_services.insert("memcached");
+        for ((_, label), Results { done, missed, refused, failures }) in CLASSES.iter().zip(&self.results) {
+            failures.report(report, &|| {
+                (
+                    RequestKind::named(format!("memcached {label} commands")),
+                    done.get() + missed.get() + refused.get(),
+                )
+            });
         }
     }
 
@@ -161,7 +191,7 @@ impl Stats {
         let name = "althing_memcached_operations_total";
         text.family(name, "counter", "Memcached operations that this member answered.");
         for (class, operation) in CLASSES {
-            let Results { done, missed, refused } = &self.results[class as usize];
+            let Results { done, missed, refused, .. } = &self.results[class as usize];
             for (result, count) in [("done", done), ("missed", missed), ("refused", refused)] {
                 text.sample(name, &format!("operation=\"{operation}\",result=\"{result}\""), count.get());
             }

@@ -135,7 +135,10 @@ impl Client {
     pub(crate) fn send(&self, mail: Mail) {
         self.update(|mailbox| {
             // One message of any size may be under way.
-            mailbox.is_closed |= mailbox.size > PUSH_BACKLOG_MAX;
+            if mailbox.size > PUSH_BACKLOG_MAX && !mailbox.is_closed {
+                mailbox.is_closed = true;
+                serving::refusals::note_failure("Redis subscriptions", crate::failures::FELL_BEHIND);
+            }
             // What the log has decided is delivered before the connection closes.
             if !mailbox.is_closed || matches!(mail, Mail::Served(_) | Mail::CheckRights(Some(_))) {
                 mailbox.size += mail.size();

@@ -101,10 +101,13 @@ pub(crate) fn fail(session: &mut Session, failure: Failure) {
     match failure {
         Failure::Refused(error) => {
             tracing::debug!(address = %session.client.address, "closing a Redis connection: {}", error.0);
-            session.hub.statistics.count_error(error.0.as_bytes());
+            session.hub.statistics.count_error(None, error.0.as_bytes());
             session.out.error(&error);
         }
-        Failure::Unknown => session.is_in_doubt = true,
+        Failure::Unknown => {
+            session.hub.statistics.other_failures.add(crate::failures::IN_DOUBT);
+            session.is_in_doubt = true;
+        }
     }
 }
 

@@ -112,7 +112,7 @@ pub(crate) async fn end_wait_in_replaced(session: &mut Session) {
     if withdraw_wait(session).await && !is_muted {
         let mut out = Output::new(session.out.is_resp3);
         out.error(&REPLACED);
-        session.hub.statistics.count_error(REPLACED.0.as_bytes());
+        session.hub.statistics.count_error(None, REPLACED.0.as_bytes());
         session.out.bytes.append(&mut out.bytes);
     }
     session.is_closing |= session.blocked.is_some();

@@ -95,6 +95,8 @@ impl Hub {
     pub(crate) fn report_health(&self, report: &mut Report) {
         report.waits.extend(lock(&self.statistics.waits).iter().cloned());
         self.report_fallback(report);
+        self.statistics.report_failures(&self.name, report);
+        report.prompt_services.insert(redis_store::MODEL);
         self.followers.report_refusals(&self.name, report);
         for (codes, kind) in
             [(&SERVER_ERRORS[..], ErrorKind::Server), (&LOGIN_ERRORS, ErrorKind::Credentials)]

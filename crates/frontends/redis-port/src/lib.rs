@@ -24,6 +24,7 @@ mod departure;
 mod dispatch;
 mod endpoints;
 pub mod eventual;
+mod failures;
 mod followers;
 mod greeting;
 mod health;

@@ -271,10 +271,16 @@ impl Server {
                 serving::refusals::note(redis_store::MODEL, "the limit maxclients", ErrorKind::Connection);
                 Error::new("max number of clients reached")
             }
-            None => Error::with_code(
-                "LOADING",
-                format_args!("the keyspace '{}' is starting, has no quorum, or does not exist", self.name),
-            ),
+            None => {
+                serving::refusals::note_failure("Redis connections", crate::failures::NOT_SERVED);
+                Error::with_code(
+                    "LOADING",
+                    format_args!(
+                        "the keyspace '{}' is starting, has no quorum, or does not exist",
+                        self.name
+                    ),
+                )
+            }
         };
         let mut out = Output::new(false);
         out.error(&refusal);

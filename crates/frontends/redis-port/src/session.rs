@@ -248,7 +248,7 @@ impl Session {
     /// Answers a command that was not run. It spoils an open transaction.
     pub(crate) fn refuse(&mut self, spec: Option<&Spec>, error: Error) {
         spec.inspect(|spec| self.hub.statistics.of(spec).rejected.add(1));
-        self.hub.statistics.count_error(error.0.as_bytes());
+        self.hub.statistics.count_error(spec, error.0.as_bytes());
         if let Some(transaction) = &mut self.transaction {
             transaction.has_failed = true;
         } else {

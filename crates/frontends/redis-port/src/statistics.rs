@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use redis_machine::args::is;
 use redis_machine::{Spec, table};
+use serving::failures::{Failures, RequestKind};
+use serving::health::Report;
 use types::sync::lock;
 
 use crate::latency::{Histogram, Spikes};
@@ -43,6 +45,7 @@ pub(crate) struct CommandCounts {
     pub(crate) nanoseconds: Count,
     pub(crate) rejected: Count,
     pub(crate) failed: Count,
+    failures: Failures,
 }
 
 #[derive(Debug)]
@@ -65,6 +68,8 @@ pub(crate) struct SlowLog {
 #[derive(Debug)]
 pub(crate) struct Statistics {
     commands: Vec<CommandCounts>,
+    /// Those of unknown commands, and of whole pipelines.
+    pub(crate) other_failures: Failures,
     pub(crate) connections: Count,
     pub(crate) rejected_connections: Count,
     pub(crate) hits: Count,
@@ -83,6 +88,7 @@ impl Statistics {
     pub(crate) fn new() -> Statistics {
         Statistics {
             commands: table().specs().iter().map(|_| CommandCounts::default()).collect(),
+            other_failures: Failures::default(),
             connections: Count::default(),
             rejected_connections: Count::default(),
             hits: Count::default(),
@@ -123,11 +129,28 @@ impl Statistics {
     pub(crate) fn count_if_failed(&self, spec: &Spec, reply: &[u8]) {
         if let [b'-', text @ ..] = reply {
             self.of(spec).failed.add(1);
-            self.count_error(text);
+            self.count_error(Some(spec), text);
         }
     }
 
-    pub(crate) fn count_error(&self, text: &[u8]) {
+    pub(crate) fn report_failures(&self, keyspace: &str, report: &mut Report) {
+        let kind = |name: String| RequestKind::named(name).in_keyspace(keyspace);
+        for (spec, counts) in table().specs().iter().zip(&self.commands) {
+            counts.failures.report(report, &|| {
+                (
+                    kind(format!("Redis {} commands", spec.name.to_uppercase())),
+                    counts.calls.total() + counts.rejected.get(),
+                )
+            });
+        }
+        self.other_failures.report(report, &|| (kind("Redis commands".to_owned()), self.total_calls()));
+    }
+
+    #[cold]
+    pub(crate) fn count_error(&self, spec: Option<&Spec>, text: &[u8]) {
+        if let Some(reason) = crate::failures::reason(spec, text) {
+            spec.map_or(&self.other_failures, |spec| &self.of(spec).failures).add(reason);
+        }
         let code = &text[..text
             .iter()
             .take(32)

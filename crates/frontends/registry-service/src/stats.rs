@@ -2,6 +2,7 @@
 
 use metrics::Counter;
 use registry_catalog::Status;
+use serving::failures::Failures;
 use serving::prometheus::Text;
 
 use crate::state::State;
@@ -17,6 +18,7 @@ pub(crate) struct Stats {
     pub renderings: Counter,
     pub dns_queries: Counter,
     pub dns_failures: Counter,
+    pub dns_errors: Failures,
     pub xds_streams: Counter,
     pub xds_rejections: Counter,
     pub unserved: Unserved,

@@ -24,6 +24,7 @@ use zookeeper_machine::{
     Output, Rights, Settings, Status,
 };
 
+use crate::failures;
 use crate::login::{Login, Refresh};
 use crate::service::Service;
 
@@ -163,6 +164,11 @@ impl<'a> Client<'a> {
             self.service.counters.auth_failed.add(1);
             self.service.host.users().access_log().login_failed(self.login.client(), reason);
         }
+        if let End::Closed(reason) = &end
+            && let Some(reason) = failures::of_close(*reason)
+        {
+            self.service.counters.failed_connections.add(reason);
+        }
         self.log(&end);
     }
 
@@ -257,6 +263,7 @@ impl<'a> Client<'a> {
                 Ok(None) => {}
                 Err(error) => {
                     self.service.counters.malformed.add(1);
+                    self.service.counters.failed_connections.add(failures::MALFORMED);
                     let (keyspace, client) = (&self.service.name, self.address);
                     tracing::warn!(keyspace, %client, "closing a ZooKeeper connection after a malformed packet: {error}");
                     self.connection.finish();
@@ -373,6 +380,11 @@ impl<'a> Client<'a> {
             && !std::mem::replace(&mut self.has_logged_quota, true)
         {
             tracing::warn!(keyspace = self.service.name, client = %self.address, path, "a ZooKeeper quota is exceeded");
+        }
+        while let Some(code) = self.output.errors.pop() {
+            if let Some(reason) = failures::of_write(code) {
+                counters.failed_writes.add(reason);
+            }
         }
         for operation in self.output.denied.drain(..) {
             counters.denied.add(1);

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ::metrics::{Counter, Histogram};
 use keyspaces::Keyspaces;
+use serving::failures::{Failures, RequestKind};
 use serving::health::{ErrorKind, Report, Requests};
 use serving::prometheus::{Text, quoted};
 use zookeeper_machine::Statistics;
@@ -55,6 +56,8 @@ pub(crate) struct Counters {
     /// Connections that have ended.
     pub(crate) ended: Counter,
     pub(crate) auth_failed: Counter,
+    pub(crate) failed_writes: Failures,
+    pub(crate) failed_connections: Failures,
     /// From a quarter of a millisecond to eight seconds.
     pub(crate) write_duration: Histogram<16, 250_000>,
     write_ms_max: AtomicU64,
@@ -70,7 +73,11 @@ impl Counters {
         self.reads.get() + self.writes.get() + self.others.get()
     }
 
-    pub(crate) fn report(&self, report: &mut Report) {
+    pub(crate) fn report(&self, keyspace: &str, report: &mut Report) {
+        let kind = |name: &str| RequestKind::named(name).in_keyspace(keyspace);
+        self.failed_writes.report(report, &|| (kind("ZooKeeper writes"), self.writes.get()));
+        self.failed_connections.report(report, &|| (kind("ZooKeeper connections"), self.ended.get()));
+        report.prompt_services.insert(zookeeper_store::MODEL);
         for (error, kind, counter) in [
             ("ConnectionLoss", ErrorKind::Server, &self.unavailable),
             ("AuthFailed", ErrorKind::Credentials, &self.auth_failed),

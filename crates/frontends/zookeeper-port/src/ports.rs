@@ -138,7 +138,7 @@ impl Ports {
 impl Collector for Ports {
     fn report_health(&self, report: &mut Report) {
         for service in self.services().values().filter_map(|current| current.borrow().clone()) {
-            service.counters.report(report);
+            service.counters.report(&service.name, report);
         }
     }
 
@@ -187,6 +187,7 @@ impl Server {
             return tracing::debug!(client = %peer.address, "refused a ZooKeeper client: the replica has stalled");
         }
         let Some(service) = service.filter(|service| service.is_serving()) else {
+            serving::refusals::note_failure("ZooKeeper connections", crate::failures::NOT_SERVED);
             return tracing::debug!(client = %peer.address, "refused a ZooKeeper client: the keyspace is not served");
         };
         let admitted =

@@ -299,6 +299,7 @@ impl Connection {
         }
         output.packets = 0;
         output.denied.clear();
+        output.errors.clear();
         std::mem::swap(output, &mut link.output);
         link.info.sent += output.packets;
         link.info.activity.respond(now);

@@ -7,7 +7,7 @@ use types::planted;
 use crate::clients::CloseReason;
 use crate::command::{Batch, Command, Connect};
 use crate::data::{Change, Import, ImportError, Session, State, Writer};
-use crate::protocol::{ConnectResponse, ErrorCode, Password, Request, SessionId, Write};
+use crate::protocol::{ConnectResponse, Password, Request, SessionId, Write};
 use crate::renewal::Claim;
 use crate::replica::{Guard, Replica, Shared};
 use crate::snapshot::{Loader, Snapshot};
@@ -192,12 +192,14 @@ impl Executor<'_> {
         };
         let (name, mut body) = (write.name(), Vec::with_capacity(128));
         let result = writer.execute(write, &mut body);
-        let is_multi_denied = writer.multi_error == Some(ErrorCode::NoAuth);
+        let multi_error = writer.multi_error;
         let over_quota = writer.over_quota.take();
         clients.notify(writer.transaction.commit());
         if let Some(link) = clients.open_link(batch.claim.connection) {
             link.reply(name, xid, state.zxid, |out| result.map(|()| out.extend_from_slice(&body)));
-            link.output.denied.extend(is_multi_denied.then_some(name));
+            if let Some(code) = multi_error {
+                link.output.note_error(name, code);
+            }
             if over_quota.is_some() {
                 link.output.over_quota = over_quota;
             }

@@ -101,6 +101,8 @@ pub struct Config {
     pub outbound_tls: tls::Options,
     /// The proxies of outbound HTTP requests.
     pub outbound_proxies: Option<service_kit::Proxies>,
+    /// The settings that should be the same on all members.
+    pub shared: Vec<crate::SharedSetting>,
 }
 
 /// The proxies that `--outbound-proxy-from-env` selects.
@@ -144,6 +146,9 @@ impl Config {
         clients.extend(ports.without_certificate());
         let peers = [&listen_peer[..], &members.advertised].concat();
         let encryption = encryption(settings)?;
+        if settings.is_on("outbound-proxy-from-env")? {
+            service_kit::Proxies::warnings().into_iter().for_each(|warning| settings.warn(warning));
+        }
         let quiesce_after_ms = settings
             .value("quiesce-after")
             .map(|_| settings.millis("quiesce-after", 0, QUIESCE_AFTER_MS_MAX))
@@ -181,6 +186,7 @@ impl Config {
             outbound_tls: certificates::outbound(settings)?,
             outbound_proxies: outbound_proxies(settings.is_on("outbound-proxy-from-env")?)?,
             api: ApiSettings::from_settings(settings)?,
+            shared: crate::shared::of(settings),
             election_timeout,
             members,
             listen_client,

@@ -22,6 +22,7 @@ pub mod key_file;
 mod members;
 pub mod ports;
 pub mod settings;
+mod shared;
 mod tokens;
 pub mod url;
 pub mod values;
@@ -35,6 +36,7 @@ use data_dir::DataDir;
 use discovery::discover;
 use report::failure::Failure;
 use settings::Settings;
+pub use shared::SharedSetting;
 pub use tokens::JwtOptions;
 
 /// Completes the settings with what the disk and DNS say. Writes nothing.

@@ -54,6 +54,24 @@ pub struct Settings {
     warnings: RefCell<Vec<String>>,
 }
 
+/// The flags and variables that a process was started with, and the path of its configuration file.
+#[derive(Debug)]
+pub struct Sources {
+    flags: BTreeMap<&'static str, String>,
+    variables: Vec<(String, String)>,
+    file: Option<String>,
+}
+
+impl Sources {
+    /// The settings, with the file as it is now.
+    ///
+    /// # Errors
+    /// As [`Settings::gather`].
+    pub fn gather(&self) -> Result<Settings, Failure> {
+        Settings::gather(&self.flags, self.file.as_deref(), self.variables.clone())
+    }
+}
+
 /// The process's environment variables.
 ///
 /// # Errors
@@ -121,6 +139,19 @@ impl Settings {
         flags::all().try_for_each(|flag| settings.check(flag))?;
         settings.warn_about_unknown(variables);
         Ok(settings)
+    }
+
+    /// What these settings were gathered from.
+    pub fn sources(&self) -> Sources {
+        let from =
+            |source: Source| self.values.values().flatten().filter(move |value| value.source == source);
+        Sources {
+            flags: from(Source::Flag).map(|value| (value.key, value.text.clone())).collect(),
+            variables: from(Source::Variable)
+                .map(|value| (flags::variable(value.key), value.former.clone()))
+                .collect(),
+            file: self.file.clone(),
+        }
     }
 
     /// The value that counts; `None` if the flag is not set.

@@ -15,6 +15,10 @@ sim_hooks::bugs! {
     ClockFreezesExpiry,
     /// `doctor` is clean while every write of a service waits
     WaitsAreNotReported,
+    /// `doctor` is clean while one kind of request always fails
+    FailuresAreNotReported,
+    /// `doctor` is clean although a running member's files are gone
+    RestartIsNotChecked,
     /// One nearly full disk makes all members refuse writes for good
     ShortDiskStopsAll,
 }

@@ -196,9 +196,7 @@ impl Acceptor {
                 closer.await;
             }
             Ok(Err(error)) => {
-                // A load balancer's check only connects and leaves, which is an error of another kind.
-                if error.kind() == std::io::ErrorKind::InvalidData {
-                    let cause = "a failed TLS handshake";
+                if let Some(cause) = crate::refusals::handshake_failure(&error) {
                     crate::refusals::note(&port_name, cause, crate::health::ErrorKind::Connection);
                 }
                 let error = tls::explain(&error).unwrap_or_else(|| error.to_string());

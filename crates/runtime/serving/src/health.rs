@@ -3,13 +3,15 @@
 //! Each [`Collector`](crate::prometheus::Collector) adds to one [`Report`]. The status, the doctor, the dashboard, the alerts and the
 //! anomaly detector read that report, and know no part by name.
 
-use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 pub use api_types::health::{Condition, Requests, Severity};
 use metrics::Counter;
 use types::sync::lock;
+
+use crate::failures::{Attempts, Reason, RequestKind, Tally};
 
 /// The health of a member's parts at one moment.
 #[derive(Clone, Debug, Default)]
@@ -22,6 +24,10 @@ pub struct Report {
     pub waits: Vec<Wait>,
     /// How often each service has answered with each error.
     pub errors: BTreeMap<ErrorName, u64>,
+    /// How often each kind of request has failed for each reason.
+    pub failures: BTreeMap<(RequestKind, Reason), Tally>,
+    /// The services whose [`Requests::seconds`] include no waiting on purpose, so that a long mean time is a fault.
+    pub prompt_services: BTreeSet<&'static str>,
 }
 
 /// Requests that wait. After a few seconds it becomes a critical condition.
@@ -52,7 +58,7 @@ pub struct ErrorName {
     pub kind: ErrorKind,
 }
 
-/// The errors that say something about health. A client's other mistakes do not.
+/// The errors that concern a whole service. Those of single operations are in [`Report::failures`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ErrorKind {
     /// It counts among [`Requests::errors`].
@@ -63,6 +69,8 @@ pub enum ErrorKind {
     Permission,
     /// A connection was turned away.
     Connection,
+    /// `--allow-outbound` forbade a connection that this member needed.
+    Outbound,
 }
 
 /// Counts [`Requests`] from any thread.
@@ -71,6 +79,7 @@ pub struct RequestCounters {
     count: Counter,
     errors: Mutex<BTreeMap<&'static str, u64>>,
     micros: Counter,
+    kinds: Mutex<BTreeMap<String, Arc<Attempts>>>,
 }
 
 impl Report {
@@ -111,8 +120,16 @@ impl RequestCounters {
         *lock(&self.errors).entry(error).or_default() += 1;
     }
 
+    /// The counters of the kind of request with this [name](RequestKind::name).
+    pub fn of_kind(&self, name: String) -> Arc<Attempts> {
+        lock(&self.kinds).entry(name).or_default().clone()
+    }
+
     /// Adds the counts so far to those of `service`.
     pub fn report(&self, service: &str, report: &mut Report) {
+        for (name, attempts) in lock(&self.kinds).iter() {
+            attempts.report(report, &|| RequestKind::named(name));
+        }
         let errors = lock(&self.errors);
         errors
             .iter()

@@ -18,6 +18,7 @@ pub mod client_port;
 mod coalescing_io;
 mod connection;
 mod counted_io;
+pub mod failures;
 mod fair_share;
 pub mod health;
 mod hooked_io;

@@ -1,6 +1,7 @@
 //! This member's replica of one group, as front-ends see it.
 
 use std::any::Any;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -65,6 +66,11 @@ impl RunningGroup {
     /// Its store, if its model is etcd.
     pub fn kv(&self) -> Option<&etcd_store::Handle> {
         self.machine::<EtcdReplica>().map(|replica| &replica.store)
+    }
+
+    /// Where its files are, unless it is group 0 or memory-only.
+    pub fn directory(&self, data_dir: &Path) -> PathBuf {
+        crate::directory::replica_directory(data_dir, self.id, self.replica.serial)
     }
 
     /// Its size and quota. It may wait for the state machine's lock.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use operator::measured::{self, VICTIM};
+use operator::symptoms;
 use sim_kernel::network::{Disturbance, NetworkProfile};
 use types::NodeId;
 use types::sync::lock;
@@ -30,7 +31,7 @@ pub enum Measured {
     StarvedLeader,
     /// `can-stop` is asked just after a disk hangs, and just after a member returns far behind.
     FreshFaults,
-    /// A firewall drops a port; then packets are lost; then the inodes run out.
+    /// A file is lost; a command keeps failing; a firewall drops a port; then packets are lost; then the inodes run out.
     MachineFaults,
 }
 
@@ -76,6 +77,9 @@ fn fresh_faults(site: &mut Site) -> anyhow::Result<()> {
 }
 
 fn machine_faults(site: &mut Site) -> anyhow::Result<()> {
+    symptoms::lost_file_is_named(&site.cluster)?;
+    symptoms::failing_command_is_named(&site.cluster, KEYSPACES[0])?;
+
     let machine = site.machine(VICTIM);
     let port = site.cluster.port(KEYSPACES[0], VICTIM);
     machine.set_port_blocked(port, true);

@@ -44,8 +44,8 @@ use crate::auth;
 use crate::call::Call;
 use crate::catch_up::hold_request;
 use crate::context::ServerContext;
-use crate::errors;
 use crate::method::Method;
+use crate::{errors, failures};
 
 /// An import takes a revision in one request, and one small range delete at the source makes a revision of any size. This
 /// is half of what a frame between peers may hold.
@@ -152,6 +152,7 @@ where
     match result {
         Ok(body) => body::grpc_response(body),
         Err(status) => {
+            context.metrics.note_error(method, &status);
             span.fail(format_args!("{:?}: {}", status.code(), status.message()));
             status.into_http()
         }
@@ -194,6 +195,9 @@ impl InFlight<'_> {
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
         self.context.metrics.rpc_handled(self.method, Code::Cancelled, self.started);
+        if !failures::waits_on_purpose(self.method) {
+            self.context.metrics.rpcs[self.method as usize].failures.add(failures::ABANDONED);
+        }
     }
 }
 
@@ -210,7 +214,7 @@ pub(crate) async fn stream<Req: Message + Default + 'static>(
     let call = match admit(context, method, &head.headers, &head.extensions).await {
         Ok(call) => call,
         Err(status) => {
-            context.metrics.rpc_handled(method, status.code(), started);
+            context.metrics.stream_refused(method, &status, started);
             return status.into_http();
         }
     };
@@ -232,7 +236,7 @@ pub(crate) async fn server_stream(
     match serve_unary(context, method, request, |call, Undecoded(bytes)| handler(call, bytes)).await {
         Ok(output) => body::respond_stream(output, context.clone(), method, started),
         Err(status) => {
-            context.metrics.rpc_handled(method, status.code(), started);
+            context.metrics.stream_refused(method, &status, started);
             status.into_http()
         }
     }
@@ -251,7 +255,7 @@ where
     let started = context.metrics.rpc_started(method);
     let (head, body) = request.into_parts();
     if let Err(status) = admit(context, method, &head.headers, &head.extensions).await {
-        context.metrics.rpc_handled(method, status.code(), started);
+        context.metrics.stream_refused(method, &status, started);
         return status.into_http();
     }
     let Ok(response) = service.call(http::Request::from_parts(head, body)).await;

@@ -11,8 +11,10 @@ use std::time::{Duration, Instant};
 
 use metrics::{Counter, Histogram, HistogramSnapshot};
 use serving::Traffic;
-use tonic::Code;
+use serving::failures::{Attempts, Failures};
+use tonic::{Code, Status};
 
+use crate::failures;
 use crate::method::Method;
 use clients::Clients;
 
@@ -46,6 +48,7 @@ pub(crate) struct Rpc {
     /// Not cumulative; the last one counts what is above every bound.
     pub(crate) took: [Counter; HANDLING_BOUNDS.len() + 1],
     pub(crate) took_nanos: Counter,
+    pub(crate) failures: Failures,
 }
 
 impl Rpc {
@@ -86,6 +89,11 @@ pub(crate) struct Metrics {
     pub(crate) events_sent: Counter,
     pub(crate) health_successes: Counter,
     pub(crate) health_failures: Counter,
+    /// Ranges that name a revision. They are too few to show among all ranges.
+    pub(crate) past_reads: Attempts,
+    /// These two fail inside a stream that goes on.
+    pub(crate) watches: Attempts,
+    pub(crate) renewals: Attempts,
 }
 
 impl Default for Metrics {
@@ -103,6 +111,9 @@ impl Default for Metrics {
             events_sent: Counter::default(),
             health_successes: Counter::default(),
             health_failures: Counter::default(),
+            past_reads: Attempts::default(),
+            watches: Attempts::default(),
+            renewals: Attempts::default(),
         }
     }
 }
@@ -112,6 +123,24 @@ impl Metrics {
     pub(crate) fn rpc_started(&self, method: Method) -> Instant {
         self.rpcs[method as usize].started.add(1);
         Instant::now()
+    }
+
+    /// Notes why an RPC failed, for the member's health.
+    #[cold]
+    pub(crate) fn note_error(&self, method: Method, status: &Status) {
+        match failures::reason(method, status) {
+            Some(reason) if method == Method::Range && status.code() == Code::OutOfRange => {
+                self.past_reads.failures.add(reason)
+            }
+            Some(reason) => self.rpcs[method as usize].failures.add(reason),
+            None => {}
+        }
+    }
+
+    /// A stream was refused before it began.
+    pub(crate) fn stream_refused(&self, method: Method, status: &Status, started: Instant) {
+        self.note_error(method, status);
+        self.rpc_handled(method, status.code(), started);
     }
 
     /// An RPC ended.

@@ -104,6 +104,7 @@ impl Driver {
     }
 
     fn create(&mut self, request: pb::WatchCreateRequest) {
+        self.context.metrics.watches.all.add(1);
         let revision = self.context.handle.revision();
         let (asked_id, start) = (request.watch_id, request.start_revision);
         if start < 0 {
@@ -307,6 +308,7 @@ impl Driver {
 
     fn cancel_compacted(&mut self, behind: &[(i64, Revision)], compacted: Revision) {
         for (watch_id, _) in behind.iter().filter(|(_, next)| *next < compacted) {
+            self.context.metrics.watches.failures.add(crate::failures::COMPACTED);
             self.cancel_below(*watch_id, compacted, "");
         }
     }

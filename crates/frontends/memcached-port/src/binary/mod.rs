@@ -59,6 +59,7 @@ impl Protocol for Binary {
         input.advance(HEADER_LEN);
         let (extras, key) = (input.split_to(extras_len).freeze(), input.split_to(key_len).freeze());
         if is_too_large {
+            crate::stats::note_too_large();
             self.skip = Skip(value_len);
             if format.opcode == Opcode::Set && cas == 0 {
                 commands.push(Command::Run(remove_outdated(key), Format::SILENT));

@@ -97,6 +97,7 @@ impl Text {
                 commands.extend([say("CLIENT_ERROR unauthenticated"), Command::Close]);
             }
             Request::Upload(upload) if upload.len > self.value_bytes_max.unwrap_or(VALUE_BYTES_MAX) => {
+                crate::stats::note_too_large();
                 self.skip = Skip(upload.len.saturating_add(2));
                 if upload.store.mode == Mode::Set && upload.store.cas.is_none() {
                     commands.push(Command::Run(remove_outdated(upload.key), Format::Silent));
@@ -107,6 +108,10 @@ impl Text {
             }
             Request::Upload(upload) => self.upload = Some(upload),
             Request::Refused { message, skip } => {
+                serving::refusals::note_failure(
+                    "memcached commands",
+                    serving::failures::Reason::mistake(message),
+                );
                 self.skip = Skip(skip);
                 commands.push(say(message));
             }

@@ -21,6 +21,8 @@ pub struct Output {
     pub packets: u64,
     /// The names of the operations among them that were refused for lack of a right.
     pub denied: Vec<&'static str>,
+    /// Their other errors, but for those that only describe the tree.
+    pub errors: Vec<ErrorCode>,
     /// The user whose login by SASL they confirm.
     pub sasl_user: Option<String>,
     /// A subtree that one of the writes has left above its quota.
@@ -39,8 +41,16 @@ impl Output {
         body: impl FnOnce(&mut Vec<u8>) -> Result<(), ErrorCode>,
     ) {
         self.packets += 1;
-        if put_reply(&mut self.bytes, xid, zxid, body) == Err(ErrorCode::NoAuth) {
-            self.denied.push(name);
+        if let Err(code) = put_reply(&mut self.bytes, xid, zxid, body) {
+            self.note_error(name, code);
+        }
+    }
+
+    pub(crate) fn note_error(&mut self, name: &'static str, code: ErrorCode) {
+        match code {
+            ErrorCode::NoNode | ErrorCode::NodeExists | ErrorCode::BadVersion | ErrorCode::NotEmpty => {}
+            ErrorCode::NoAuth => self.denied.push(name),
+            _ => self.errors.push(code),
         }
     }
 
@@ -52,6 +62,7 @@ impl Output {
         self.bytes = reply.bytes;
         self.packets += reply.packets;
         self.denied.append(&mut reply.denied);
+        self.errors.append(&mut reply.errors);
     }
 }
 

@@ -3,23 +3,27 @@
 //! ```text
 //!   other members ──peers──┬─▶ clock ─────▶ the cluster's time
 //!                          └─▶ replicas ──▶ nodes refuse clients; readiness
-//!   requests' waits and errors ▶ symptoms
-//!                                 all three ──▶ conditions, beside those of models and services
+//!   requests' waits and errors ▶ symptoms, failures
+//!   files and configuration ───▶ restart
+//!                               all of them ──▶ conditions, beside those of models and services
 //! ```
 //!
 //! What is found here decides only who serves. Nothing that is stored or acknowledged depends on it.
 
 mod clock;
+mod failures;
 mod identity;
 mod latency;
 mod machine;
 mod peers;
 mod progress;
 mod replicas;
+mod restart;
 mod symptoms;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Instant;
 
 use api_types::health::Symptoms;
@@ -32,6 +36,8 @@ use types::sync::lock;
 
 pub(crate) use self::latency::recent as recent_latencies;
 pub(crate) use self::machine::is_out_of_inodes;
+pub use self::restart::Rehearsal;
+pub(crate) use self::restart::check as check_restart;
 use crate::{Context, Setup};
 
 /// What the background work has found.
@@ -40,6 +46,9 @@ pub(crate) struct Health {
     pub unready: watch::Sender<Option<String>>,
     state: Mutex<State>,
     pub started: Instant,
+    pub rehearsal: OnceLock<Rehearsal>,
+    /// Identifies the data directory that was opened.
+    data_inode: Option<u64>,
 }
 
 #[derive(Default)]
@@ -56,6 +65,8 @@ struct State {
     of_clock: Vec<Condition>,
     of_identity: Vec<Condition>,
     of_services: Vec<Condition>,
+    of_restart: Option<Condition>,
+    rare_failures: Vec<Condition>,
     /// What the writes of this member's replicas wait for.
     waits: Vec<Wait>,
     symptoms: Vec<Symptoms>,
@@ -79,14 +90,21 @@ pub(crate) fn start(context: &Context, setup: &mut Setup) {
     context.host.spawn(supervise("replica health", context.clone(), replicas::run));
     context.host.spawn(supervise("symptoms of services", context.clone(), symptoms::run));
     context.host.spawn(supervise("recent latencies", context.clone(), latency::run));
+    context.host.spawn(supervise("obstacles to a restart", context.clone(), restart::run));
     setup.collectors.push(Arc::new(TaskFailures));
     setup.collectors.push(Arc::new(HealthMetrics(context.health.clone(), context.collectors.clone())));
 }
 
 impl Health {
-    pub fn new() -> Arc<Health> {
+    pub fn new(data_dir: &Path) -> Arc<Health> {
         let unready = watch::Sender::new(Some("the member is starting".to_owned()));
-        Arc::new(Health { unready, started: Instant::now(), state: Mutex::default() })
+        Arc::new(Health {
+            unready,
+            started: Instant::now(),
+            state: Mutex::default(),
+            rehearsal: OnceLock::new(),
+            data_inode: restart::inode_of(data_dir),
+        })
     }
 
     pub fn await_keyspace(self: &Arc<Self>, name: &'static str) -> AwaitedKeyspace {
@@ -133,6 +151,10 @@ impl Health {
 
     pub fn retransmitted_share(&self) -> Option<f64> {
         self.state().machine.retransmitted_share()
+    }
+
+    pub fn rare_failures(&self) -> Vec<Condition> {
+        self.state().rare_failures.clone()
     }
 
     pub fn symptoms(&self) -> Vec<Symptoms> {
@@ -194,7 +216,9 @@ impl Collector for HealthMetrics {
     fn report_health(&self, report: &mut Report) {
         serving::refusals::report(report);
         report.conditions.extend(machine::inode_shortage());
-        let State { of_identity, of_replicas, of_clock, of_services, unserved, waits, .. } = &*self.0.state();
+        let State { of_identity, of_replicas, of_clock, of_services, of_restart, unserved, waits, .. } =
+            &*self.0.state();
+        report.conditions.extend(of_restart.clone());
         report.waits.extend(waits.iter().cloned());
         for (keyspace, cause) in unserved {
             let advice = "remove the cause, or start the member without that --listen";
@@ -212,7 +236,7 @@ mod tests {
 
     #[test]
     fn a_stopping_member_stays_unready() {
-        let health = Health::new();
+        let health = Health::new(Path::new(""));
         health.set_unready(None);
         assert_eq!(*health.unready.borrow(), None);
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use api_types::health::Symptoms;
 use serving::health::{Condition, ErrorKind, ErrorName, Report, Requests, Wait};
 
+use super::failures;
 use super::replicas::summarized;
 use crate::Context;
 
@@ -26,6 +27,10 @@ const QUIET_INTERVALS: usize = 6;
 /// A request that has waited for so many election timeouts, and seconds, is stalled.
 const STALLED_TIMEOUTS: u32 = 5;
 
+/// A service is slow if its mean time is above this fraction of a stall in so many intervals, with no quick one in between.
+const SLOW_DIVISOR: u32 = 20;
+const SLOW_INTERVALS: usize = 8;
+
 pub async fn run(context: Context) {
     let stalled_after = STALLED_TIMEOUTS * context.config.election_timeout.max(Duration::from_secs(1));
     sim_hooks::planted!(WaitsAreNotReported => let stalled_after = Duration::MAX);
@@ -36,8 +41,10 @@ pub async fn run(context: Context) {
         history.drain(..history.len().saturating_sub(HISTORY_INTERVALS + 1));
         let history = &*history.make_contiguous();
         let (conditions, symptoms) = (conditions(history, stalled_after), symptoms(history));
+        let failing = failures::judge(history);
         let mut state = context.health.state();
-        state.of_services = conditions;
+        state.of_services = [conditions, failing.conditions].concat();
+        state.rare_failures = failing.rare;
         state.symptoms = symptoms;
     }
 }
@@ -49,6 +56,9 @@ fn conditions(history: &[Report], stalled_after: Duration) -> Vec<Condition> {
         summarized(now.waits.iter().filter(|wait| wait.age >= stalled_after).map(stalled).collect());
     let recent = &history[history.len().saturating_sub(SPARSE_INTERVALS + 1)..];
     conditions.extend(now.requests.iter().filter_map(|requests| failing(&requests.service, recent)));
+    conditions.extend(
+        now.prompt_services.iter().filter_map(|service| slow(service, recent, stalled_after / SLOW_DIVISOR)),
+    );
     let is_refused = |name: &&ErrorName| name.kind != ErrorKind::Server && goes_on(&increases(name, recent));
     let refusals: Vec<_> = now.errors.keys().filter(is_refused).collect();
     // A client that could not log in is denied, too.
@@ -100,6 +110,27 @@ fn failing(service: &str, recent: &[Report]) -> Option<Condition> {
     })
 }
 
+/// Looks back to the last interval in which the service's requests were quick.
+fn slow(service: &str, recent: &[Report], limit: Duration) -> Option<Condition> {
+    let increase = |ends: &[Report]| {
+        let [before, after] = [0, 1].map(|end| ends[end].requests.iter().find(|it| it.service == service));
+        Some((after?.count.checked_sub(before?.count)?, after?.seconds - before?.seconds))
+    };
+    let steps = recent.windows(2).rev().map_while(increase);
+    let steps: Vec<_> =
+        steps.take_while(|(count, seconds)| *seconds >= *count as f64 * limit.as_secs_f64()).collect();
+    let is_lasting = steps.iter().filter(|(count, _)| *count > 0).count() >= SLOW_INTERVALS;
+    (is_lasting && steps.iter().take(FAILING_INTERVALS).any(|(count, _)| *count > 0)).then(|| {
+        let count: u64 = steps.iter().map(|(count, _)| count).sum();
+        let mean = steps.iter().map(|(_, seconds)| seconds).sum::<f64>() / count as f64;
+        Condition::warning(
+            "requests_slow",
+            format_args!("the last {count} {service} requests took {mean:.2} s on average"),
+            "althing trace shows where slow requests spend their time; look for large reads, long scripts or overload",
+        )
+    })
+}
+
 /// One application among many may be refused, so it is enough that the refusals go on.
 fn refused(name: &ErrorName, recent: &[Report]) -> Condition {
     let (ErrorName { service, error, kind }, count) = (name, increase(name, recent));
@@ -108,6 +139,11 @@ fn refused(name: &ErrorName, recent: &[Report]) -> Condition {
             "connections_refused",
             format_args!("{service} keeps refusing connections because of {error}: {count} lately"),
             "the member's log names the clients and the cause",
+        ),
+        ErrorKind::Outbound => Condition::critical(
+            "outbound_blocked",
+            format_args!("--allow-outbound keeps blocking its health checks or calls: {count} lately"),
+            "add the hosts of instances, backends and databases to --allow-outbound; each failed check or call names its host",
         ),
         ErrorKind::Permission => Condition::warning(
             "permission_denied",
@@ -231,6 +267,26 @@ mod tests {
         };
         assert!(causes(&[0, 1, 2, 3].map(refusals))[0].ends_with("3 recent requests got Unauthenticated"));
         assert!(causes(&[0, 0, 9, 9].map(refusals)).is_empty());
+    }
+
+    #[test]
+    fn lasting_slowness_is_a_condition_unless_the_service_waits_on_purpose() {
+        let history = |seconds: f64, prompt| {
+            let report = |count: u32| Report {
+                requests: vec![Requests {
+                    service: "redis".to_owned(),
+                    count: count.into(),
+                    errors: 0,
+                    seconds: seconds * f64::from(count),
+                }],
+                prompt_services: [prompt].into(),
+                ..Report::default()
+            };
+            (0..=8).map(report).collect::<Vec<_>>()
+        };
+        assert_eq!(causes(&history(0.5, "redis")), ["the last 8 redis requests took 0.50 s on average"]);
+        assert!(causes(&history(0.5, "redis")[1..]).is_empty(), "it is brief");
+        assert!(causes(&history(0.1, "redis")).is_empty() && causes(&history(0.5, "etcd")).is_empty());
     }
 
     #[test]

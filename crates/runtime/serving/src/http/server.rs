@@ -162,6 +162,10 @@ fn report(peer: SocketAddr, error: &(dyn std::error::Error + 'static)) {
     if went_away {
         tracing::debug!(%peer, reason, "a client went away");
     } else {
+        if error.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_parse) {
+            let cause = "another protocol than HTTP, such as TLS on a plain port, or Redis on the port of a missing keyspace";
+            crate::refusals::note("an HTTP port", cause, crate::health::ErrorKind::Connection);
+        }
         tracing::warn!(%peer, reason, "closed a client connection after an error in its HTTP or gRPC protocol");
     }
 }

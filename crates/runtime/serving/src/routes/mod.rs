@@ -12,6 +12,7 @@
 //! The type parameter `C` is the caller that the port's login hands to handlers.
 
 mod access;
+mod failures;
 mod openapi;
 mod operation;
 mod pattern;

@@ -8,6 +8,7 @@ use http::{HeaderMap, Method, Request, Response};
 use sim_hooks::Request::AdminRoute;
 
 use super::access::{Access, Login};
+use super::failures;
 use super::operation::Operation;
 use super::pattern::Pattern;
 use super::revocation::{unless_revoked, until_revoked};
@@ -120,13 +121,26 @@ impl<C: 'static> Route<C> {
     /// Counts the requests that its handler answers. A status of 500 or more is an error.
     #[must_use]
     pub fn counted_in(mut self, counters: Arc<RequestCounters>) -> Route<C> {
+        let attempts = counters.of_kind(match &self.method {
+            Methods::One(method) => format!("{method} requests to {}", self.path),
+            Methods::Any | Methods::Fallback => format!("requests to {}", self.path),
+        });
         let handler = self.handler;
         self.handler = Arc::new(move |caller, request| {
+            let attempts = attempts.clone();
+            let method = request.method().clone();
             let (started, counters, answer) = (Instant::now(), counters.clone(), handler(caller, request));
             Box::pin(async move {
                 let outcome = answer.await;
                 counters.record(1, started.elapsed());
                 let status = outcome.as_ref().map_or_else(|error| error.status, Response::status);
+                attempts.all.add(1);
+                if !status.is_success()
+                    && let Some(reason) =
+                        failures::reason(&method, status, outcome.as_ref().err().map(|error| error.code))
+                {
+                    attempts.failures.add(reason);
+                }
                 if status.is_server_error() {
                     counters.record_error(status.canonical_reason().unwrap_or("Server Error"));
                 }

@@ -259,14 +259,17 @@ fn of_condition(facts: &Facts, member: &Member, condition: &Condition) -> Findin
         "disk_slow" => Origin::Shared(DISKS_SLOW.to_owned()),
         "replica_stalled" | "replica_stuck" if has("disk_hung") => Origin::EffectOf(DISKS_HUNG),
         "replica_stalled" | "replica_stuck" if has("disk_slow") => Origin::EffectOf(DISKS_SLOW),
-        "replica_stalled" | "requests_failing" | "requests_waiting" if loses_packets => {
+        "replica_stalled" | "requests_failing" | "operation_failing" | "requests_waiting"
+            if loses_packets =>
+        {
             Origin::EffectOf(LINKS_BROKEN)
         }
         "invariant_broken" if thing.is_empty() => Origin::Shared(cause.clone()),
         "route_without_instance" | "service_without_instance" => Origin::Shared(format!("service {thing}")),
         "replica_cut_off" | "replicas_missing" => Origin::Unreachable,
         "gossip_member_unseen" if loses_packets => Origin::EffectOf(LINKS_BROKEN),
-        "requests_failing" | "requests_waiting" => Origin::AnyOutage,
+        "requests_failing" | "operation_failing" | "requests_waiting" | "requests_slow" => Origin::AnyOutage,
+        "requests_rejected" => Origin::Shared(format!("{thing} {advice}")),
         _ => Origin::Shared(format!("{name} {thing}")),
     };
     Finding { severity: Some(*severity), origin, route: route.clone(), ..finding }

@@ -14,6 +14,7 @@ mod can_stop;
 mod cluster;
 mod commit_tests;
 mod conditions;
+mod coverage;
 mod eventual;
 mod facts;
 mod healing;
@@ -25,6 +26,7 @@ mod ports;
 mod problems;
 mod root_causes;
 mod routes;
+mod settings;
 mod stopping;
 mod upgrade;
 mod zones;
@@ -120,7 +122,9 @@ pub fn examine<'a>(
             members,
             own_certificate: client.certificate_expires_at().map(facts::seconds_until),
         };
-        Ok([findings(&facts), unasked].concat())
+        let mut findings = [findings(&facts), unasked].concat();
+        findings.extend(coverage::summary(&findings));
+        Ok(findings)
     })
 }
 
@@ -135,6 +139,8 @@ fn findings(facts: &Facts) -> Vec<Finding> {
         .chain(healing::findings(facts))
         .chain(facts.upgrade.as_ref().and_then(upgrade::reminder))
         .chain(ports::findings(facts))
+        .chain(settings::findings(facts))
+        .chain(coverage::findings(facts))
         .chain(conditions::findings(facts));
     root_causes::explain(facts, found.collect())
 }

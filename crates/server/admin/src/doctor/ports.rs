@@ -102,6 +102,18 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
         if state.ports.is_none() && state.told.advertised_ports.as_ref().is_none_or(|it| !it.is_empty()) {
             untried.push(member.name.clone());
         }
+        // Only the ports of keyspaces can serve nothing, and their names have no dot.
+        let unused = state
+            .told
+            .advertised_ports
+            .iter()
+            .flatten()
+            .filter(|it| it.serves.is_empty() && !it.name.contains('.'));
+        findings.extend(
+            unused
+                .filter(|it| facts.has_quorum && it.name != keyspaces::DEFAULT)
+                .map(|port| without_keyspace(member, port)),
+        );
         for TriedPort { port, outcome } in state.ports.iter().flatten() {
             match outcome {
                 Outcome::Connected => connected += 1,
@@ -136,6 +148,12 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
         findings.push(Finding::unknown(ABOUT, what, next));
     }
     findings
+}
+
+fn without_keyspace(member: &Member, AdvertisedPort { name, .. }: &AdvertisedPort) -> Finding {
+    let what = format!("{} has a port for the keyspace {name}, which does not exist", member.name);
+    Finding::risk(ABOUT, what, "create or restore the keyspace, or correct --listen")
+        .merged_as(format_args!("no keyspace {name}"))
 }
 
 fn unanswered(member: &Member, port: &AdvertisedPort, why: &str, has_quorum: bool) -> Finding {

@@ -102,6 +102,7 @@ impl DoctorRoutes {
         };
         let mut findings = super::findings(&facts);
         findings.extend(unasked);
+        findings.extend(super::coverage::summary(&findings));
         let problems: Vec<_> = super::problems(&findings).iter().map(Problem::to_json).collect();
         let findings: Vec<_> = findings.iter().map(Finding::to_json).collect();
         Ok(json::ok(&serde_json::json!({ "findings": findings, "problems": problems })))

@@ -59,6 +59,7 @@ impl RequestAudit {
     }
 
     pub(crate) fn token_refused(&self) {
+        serving::refusals::note("http", "401", serving::health::ErrorKind::Credentials);
         self.log.token_refused(self.client(), "http", &self.operation());
     }
 

@@ -1,0 +1,93 @@
+//! `doctor` names outages in which every member is up: failing requests on each port, settings that differ, and obstacles to a restart.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::UdpSocket;
+
+use anyhow::ensure;
+use cluster::tools::Althing;
+use cluster::wait::until_ok;
+use cluster::{Cluster, http};
+use operator::measured::VICTIM;
+use operator::symptoms::{self, doctor_forgets, doctor_names};
+
+const CONFIG_FILE: &str = "member.yaml";
+const CONFIG: &str = "max-txn-ops: 5";
+
+/// Runs the suite.
+///
+/// # Errors
+/// If a check fails.
+pub fn run(althing: &Althing) -> anyhow::Result<()> {
+    let mut cluster =
+        Cluster::plan(althing, 3)?.with_ports(&["redis", "zookeeper", "memcached", "dns", "gateway"])?;
+    let file = cluster.dir().join(CONFIG_FILE);
+    fs::write(&file, CONFIG)?;
+    cluster.nodes[VICTIM].flags.push(format!("--config-file={}", file.display()));
+    let cluster = cluster.started()?;
+    cluster.explain(symptoms::failing_command_is_named(&cluster, "redis"))?;
+    for check in [every_port, symptoms::lost_file_is_named, configuration] {
+        cluster.explain(check(&cluster))?;
+    }
+    Ok(())
+}
+
+fn every_port(cluster: &Cluster) -> anyhow::Result<()> {
+    let node = &cluster.nodes[0];
+    let call =
+        |port, target, body| http::request(http::connect(node.address(port))?, target, "", body).map(drop);
+    let send = |port, bytes: &[u8]| {
+        let mut stream = http::connect(node.address(port))?;
+        stream.write_all(bytes)?;
+        // The port may answer, or close the connection.
+        stream.read_exact(&mut [0]).ok();
+        anyhow::Ok(())
+    };
+    for line in ["put k 1", "put k 2", "compact 3"] {
+        cluster.althing(0).run(line)?;
+    }
+    until_ok("the registry serves", || http::call(node.client_port, "GET /v1/catalog/services", ""))?;
+    let findings = [
+        "reads of a given revision in keyspace default failed: etcdserver: mvcc: required revision has been compacted",
+        "requests to /althing/v1/locks/acquire failed: invalid",
+        "gateway requests failed: no route matches",
+        "memcached writes failed: object too large",
+        "ZooKeeper connections in keyspace zookeeper failed: a packet was too large",
+        "DNS queries failed: REFUSED",
+        "because of another protocol than HTTP",
+    ];
+    let said = doctor_names(cluster, &findings, &mut || {
+        call("default", "POST /v3/kv/range", r#"{"key": "aw==", "revision": 2}"#)?;
+        call("default", "POST /v3/kv/range", r#"{"key": "eA=="}"#)?;
+        call("default", "POST /althing/v1/locks/acquire", "{")?;
+        call("default", "GET /v1/kv/missing", "")?;
+        call("gateway", "GET /shop", "")?;
+        send("default", b"*1\r\n$4\r\nPING\r\n")?;
+        send("memcached", b"set large 0 0 900000000\r\n")?;
+        send("zookeeper", &(1_u32 << 30).to_be_bytes())?;
+        let query = b"id\0\0\0\x01\0\0\0\0\0\0\x03web\x07service\x05other\0\0\x01\0\x01";
+        UdpSocket::bind((node.ip, 0))?.send_to(query, node.address("dns"))?;
+        Ok(())
+    })?;
+    ensure!(!said.contains("/v1/kv"), "doctor takes misses for failures:\n{said}");
+    println!("each port's failures are named with their reason");
+    doctor_forgets(cluster, " failed: ")
+}
+
+fn configuration(cluster: &Cluster) -> anyhow::Result<()> {
+    let file = cluster.dir().join(CONFIG_FILE);
+    for (text, finding) in
+        [("max-txn-ops: many", "not a number"), ("encryption-key-file: /nowhere", "/nowhere")]
+    {
+        fs::write(&file, text)?;
+        let said = cluster.althing(VICTIM).output("members can-stop")?;
+        ensure!(
+            said.contains("its next start would fail") && said.contains(finding),
+            "can-stop says {said:?}"
+        );
+        doctor_names(cluster, &[finding, "--max-txn-ops differs: 128 on"], &mut || Ok(()))?;
+    }
+    fs::write(&file, CONFIG)?;
+    println!("a setting that differs, and a configuration that would not start, are named");
+    doctor_forgets(cluster, "its next start would fail")
+}
