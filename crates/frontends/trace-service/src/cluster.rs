@@ -1,17 +1,29 @@
 //! Collects traces from all members, and tells them which to keep.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+mod legacy;
+
+use std::collections::BTreeSet;
+use std::pin::Pin;
 use std::time::Duration;
 
+use node::Feature;
 use rpc::{Codec, Method};
 use serde::{Deserialize, Serialize};
-use service_kit::Host;
-use trace_spans::{Filter, KeepNotice, Recorder, Summary, Trace, TraceId, TracePart};
-use types::ColdSort;
+use service_kit::{ApiError, Host};
+use sim_hooks::{planted, reached};
+use tokio::time::Instant;
+use trace_spans::{KeepNotice, Loss, Reach, Recorder, Summary, Trace, TraceId, TracePart};
 
+use crate::filter::{Condition, Filter};
+use crate::search::{self, Candidates, Examination, Findings, IsVisible, Page, Search};
+
+/// The questions of this file came with the same cluster version as this feature.
+const QUESTIONS_FEATURE: Feature = Feature::LockOwners;
+
+/// A search begins no further page after this time, and reports how far it has come.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_millis(1500);
-/// For the second question of a request, if some member has not answered the first.
+/// For the further questions of a request, once some member has not answered.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Notices collect for this long after each batch.
 const NOTICE_PAUSE: Duration = Duration::from_millis(100);
@@ -23,31 +35,45 @@ pub struct TraceList {
     pub traces: Vec<Summary>,
     /// Members that did not answer.
     pub unreachable: Vec<String>,
+    /// How far back the search could see. It is unknown below cluster version 6.
+    pub reach: Option<Reach>,
 }
 
 /// What one member asks another's [`Recorder`].
 struct Question<Q, R> {
     method: Method<Q, R>,
-    answer: fn(&Recorder, &Q) -> R,
+    answer: fn(&'static Recorder, Q) -> Answer<R>,
 }
+
+type Answer<R> = Pin<Box<dyn Future<Output = R> + Send>>;
 
 const KEEP: Method<Vec<KeepNotice>, ()> = Method::new("traces.keep", Codec::JSON, Codec::JSON);
-const SEARCH: Question<Filter, Vec<(u64, TraceId)>> =
-    Question { method: Method::new("traces.search", Codec::JSON, Codec::JSON), answer: Recorder::search };
-const SUMMARIES: Question<Vec<TraceId>, Vec<Summary>> = Question {
-    method: Method::new("traces.summaries", Codec::JSON, Codec::JSON),
-    answer: |recorder, ids| recorder.summaries(ids),
+const COUNT: Question<Vec<Condition>, Vec<u64>> = Question {
+    method: Method::new("traces.count", Codec::JSON, Codec::JSON),
+    answer: |recorder, conditions| Box::pin(search::count(recorder, conditions)),
 };
-const PART: Question<TraceId, Option<TracePart>> = Question {
-    method: Method::new("traces.part", Codec::JSON, Codec::JSON),
-    answer: |recorder, id| recorder.part(*id),
+const CANDIDATES: Question<Page, Candidates> = Question {
+    method: Method::new("traces.candidates", Codec::JSON, Codec::JSON),
+    answer: |recorder, page| Box::pin(search::candidates(recorder, page)),
+};
+const EXAMINE: Question<Examination, Findings> = Question {
+    method: Method::new("traces.examine", Codec::JSON, Codec::JSON),
+    answer: |recorder, examination| Box::pin(async move { search::examine(recorder, &examination) }),
+};
+const HELD: Question<TraceId, Held> = Question {
+    method: Method::new("traces.held", Codec::JSON, Codec::JSON),
+    answer: |recorder, id| Box::pin(async move { Held { part: recorder.part(id), loss: recorder.loss(id) } }),
 };
 
-struct Answers<T> {
-    /// With the names of the members, this one first.
-    given: Vec<(String, T)>,
-    unreachable: Vec<String>,
+/// What one member knows of a trace.
+#[derive(Serialize, Deserialize)]
+struct Held {
+    part: Option<TracePart>,
+    loss: Loss,
 }
+
+/// The names of the members that have left a question of one request unanswered.
+type Unreachable = BTreeSet<String>;
 
 #[derive(Clone)]
 pub(crate) struct Cluster {
@@ -62,44 +88,62 @@ impl Cluster {
             Ok(())
         });
         let cluster = Cluster { host: host.clone(), recorder };
-        cluster.serve(&SEARCH);
-        cluster.serve(&SUMMARIES);
-        cluster.serve(&PART);
+        cluster.serve(&COUNT);
+        cluster.serve(&CANDIDATES);
+        cluster.serve(&EXAMINE);
+        cluster.serve(&HELD);
+        legacy::serve(&cluster);
         host.spawn(serving::supervise("trace notices", cluster.clone(), Cluster::send_notices));
         cluster
     }
 
     /// A trace, or else the members that did not answer.
     pub(crate) async fn trace(&self, id: TraceId) -> Result<Trace, Vec<String>> {
-        let Answers { given, unreachable } = self.ask(&PART, &id, TIMEOUT).await;
-        let parts = given.into_iter().filter_map(|(member, part)| Some(signed(part?, &member)));
-        match Trace::assemble(parts.collect()) {
-            Some(trace) => Ok(Trace { unreachable, ..trace }),
-            None => Err(unreachable),
+        let mut unreachable = Unreachable::new();
+        let answers = match self.host.has(QUESTIONS_FEATURE) {
+            true => self.ask_by_name(&HELD, id, &mut unreachable).await,
+            false => legacy::held(self, id, &mut unreachable).await,
+        };
+        let unreachable = Vec::from_iter(unreachable);
+        let (mut parts, mut losses) = (Vec::new(), Vec::new());
+        for (member, Held { part, loss }) in answers {
+            if loss.is_evicted {
+                reached!("a trace is read after spans of it were evicted");
+                planted!(EvictedSpansGoUnreported => continue);
+            }
+            parts.extend(part.map(|part| signed(part, &member)));
+            losses.push((member, loss));
         }
+        let Some(mut trace) = Trace::assemble(parts) else { return Err(unreachable) };
+        trace.mark_gaps(&losses, unreachable);
+        Ok(trace)
     }
 
-    /// Finds the newest matches first, and then all their parts: a part that does not match may hold the root.
-    pub(crate) async fn search(&self, filter: Filter) -> TraceList {
-        let limit = filter.limit;
-        let found = self.ask(&SEARCH, &filter, TIMEOUT).await;
-        let by_start: BTreeSet<(u64, TraceId)> = found.given.into_iter().flat_map(|(_, ids)| ids).collect();
-        let mut seen = BTreeSet::new();
-        let newest = by_start.into_iter().rev().map(|(_, id)| id);
-        // Members of an older release ignore the prefix.
-        let newest = newest.filter(|id| filter.matches_id(*id) && seen.insert(*id)).take(limit);
-
-        let timeout = if found.unreachable.is_empty() { TIMEOUT } else { SHORT_TIMEOUT };
-        let parts = self.ask(&SUMMARIES, &newest.collect(), timeout).await;
-        let mut merged: BTreeMap<TraceId, Summary> = BTreeMap::new();
-        for part in parts.given.into_iter().flat_map(|(_, summaries)| summaries) {
-            let whole = merged.remove(&part.trace_id).into_iter().fold(part, Summary::merge);
-            merged.insert(whole.trace_id, whole);
+    /// The newest visible traces that match.
+    pub(crate) async fn search(
+        &self,
+        filter: Filter,
+        is_visible: IsVisible<'_>,
+    ) -> Result<TraceList, ApiError> {
+        if !self.host.has(QUESTIONS_FEATURE) {
+            return legacy::search(self, filter, is_visible).await;
         }
-        let mut traces: Vec<Summary> = merged.into_values().collect();
-        traces.cold_sort_by_key(|trace| Reverse(trace.start_unix_us));
-        let unreachable: BTreeSet<String> = found.unreachable.into_iter().chain(parts.unreachable).collect();
-        TraceList { traces, unreachable: unreachable.into_iter().collect() }
+        let deadline = Instant::now() + SEARCH_TIME_MAX;
+        let mut unreachable = Unreachable::new();
+        let counts = match filter.conditions() {
+            only if only.len() == 1 => Vec::new(),
+            several => self.ask(&COUNT, several, &mut unreachable).await,
+        };
+        let mut search = Search::new(&filter, &counts, is_visible);
+        while let Some(page) = search.next_page() {
+            let examination = search.handle_candidates(self.ask(&CANDIDATES, page, &mut unreachable).await);
+            search.handle_findings(self.ask(&EXAMINE, examination, &mut unreachable).await);
+            if Instant::now() >= deadline {
+                break;
+            }
+        }
+        let (traces, reach) = search.finish();
+        Ok(TraceList { traces, unreachable: Vec::from_iter(unreachable), reach: Some(reach) })
     }
 
     async fn send_notices(self) {
@@ -114,17 +158,34 @@ impl Cluster {
 
     fn serve<Q: Send + 'static, R: 'static>(&self, question: &Question<Q, R>) {
         let (recorder, answer) = (self.recorder, question.answer);
-        self.host.serve_peers(&question.method, move |request| async move { Ok(answer(recorder, &request)) });
+        self.host
+            .serve_peers(&question.method, move |request| async move { Ok(answer(recorder, request).await) });
     }
 
-    async fn ask<Q, R>(&self, question: &Question<Q, R>, request: &Q, timeout: Duration) -> Answers<R> {
-        let peers = self.host.ask_peers(&question.method, request, timeout).await;
-        let own = (own_name(&self.host), (question.answer)(self.recorder, request));
-        let mut answers = Answers { given: vec![own], unreachable: Vec::new() };
+    async fn ask<Q, R>(
+        &self,
+        question: &Question<Q, R>,
+        request: Q,
+        unreachable: &mut Unreachable,
+    ) -> Vec<R> {
+        self.ask_by_name(question, request, unreachable).await.into_iter().map(|(_, answer)| answer).collect()
+    }
+
+    /// The answers with the names of their members, this one first.
+    async fn ask_by_name<Q, R>(
+        &self,
+        question: &Question<Q, R>,
+        request: Q,
+        unreachable: &mut Unreachable,
+    ) -> Vec<(String, R)> {
+        let timeout = if unreachable.is_empty() { TIMEOUT } else { SHORT_TIMEOUT };
+        let peers = self.host.ask_peers(&question.method, &request, timeout).await;
+        let own = (question.answer)(self.recorder, request).await;
+        let mut answers = vec![(own_name(&self.host), own)];
         for peer in peers {
             match peer.answer {
-                Ok(answer) => answers.given.push((peer.name, answer)),
-                Err(_) => answers.unreachable.push(peer.name),
+                Ok(answer) => answers.push((peer.name, answer)),
+                Err(_) => unreachable.extend([peer.name]),
             }
         }
         answers

@@ -3,7 +3,7 @@
 use serving::routes::{Operation, Schema};
 
 pub(crate) fn list_traces() -> Operation {
-    Operation::new("traces", "listTraces", "List the kept traces of all members, newest first")
+    Operation::new("traces", "listTraces", "Search all traces, or list the kept ones, newest first")
         .query(
             "limit",
             Schema::literal(r#"{"type": "integer", "minimum": 1, "maximum": 500, "default": 50}"#, &[]),
@@ -20,10 +20,10 @@ pub(crate) fn list_traces() -> Operation {
             Schema::literal(r#"{"type": "number", "minimum": 0}"#, &[]),
             "Only those with a span at least this long.",
         )
-        .query("request_id", Schema::STRING, "Only those with this X-Request-Id, kept or merely recent.")
-        .query("id", Schema::STRING, "Only those whose id begins so, kept or merely recent.")
+        .query("request_id", Schema::STRING, "Only those with this X-Request-Id.")
+        .query("id", Schema::STRING, "Only those whose id begins so.")
         .query("operation", Schema::STRING, "Only those with a span whose name contains this.")
-        .query("attribute", Schema::STRING, "KEY=VALUE of a span or a resource.")
+        .query("attribute", Schema::STRING, "KEY=VALUE of a span or a resource. It may be repeated, and all must match.")
         .query("from_ms", Schema::INTEGER, "Only those that end at or after this Unix time.")
         .query("to_ms", Schema::INTEGER, "Only those that start at or before it.")
         .response(
@@ -35,6 +35,16 @@ pub(crate) fn list_traces() -> Operation {
                 "required": ["traces", "unreachable"],
                 "properties": {
                     "traces": {"type": "array", "items": {"$ref": "#/components/schemas/TraceSummary"}},
+                    "reach": {
+                        "type": ["object", "null"],
+                        "properties": {
+                            "recent_unix_us": {"type": "integer"},
+                            "sampled_unix_us": {"type": "integer"},
+                            "slow_unix_us": {"type": "integer"},
+                            "error_unix_us": {"type": "integer"}
+                        },
+                        "description": "For each class of traces, the time before which some may be missing. Null below cluster version 6."
+                    },
                     "unreachable": {
                         "type": "array",
                         "items": {"type": "string"},
@@ -100,6 +110,18 @@ const TRACE: Schema = Schema::named(
                 "required": ["dropped_spans", "unreachable", "spans", "critical_path"],
                 "properties": {
                     "dropped_spans": {"type": "integer"},
+                    "incomplete": {
+                        "type": "array",
+                        "items": {
+                            "type": "object",
+                            "required": ["kind", "message"],
+                            "properties": {
+                                "kind": {"enum": ["evicted", "forgotten", "unreachable", "too_large", "missing_parent"]},
+                                "message": {"type": "string"}
+                            }
+                        },
+                        "description": "Why it may lack spans."
+                    },
                     "unreachable": {
                         "type": "array",
                         "items": {"type": "string"},

@@ -8,10 +8,11 @@ use service_kit::{ApiError, Host, Identity, Route, json};
 use serving::http::Body;
 use serving::prometheus::{Collector, Text};
 use serving::routes::{Access, Outcome, handler, path_parameter};
-use trace_spans::{Filter, Reason, Recorder, TraceId};
+use trace_spans::{Reason, Recorder, Summary, TraceId};
 
 use crate::cluster::Cluster;
 use crate::exporter::{ExportUrl, Exporter};
+use crate::filter::Filter;
 use crate::openapi;
 use crate::receiver::{GRPC_PATH, HTTP_PATH, Receiver, Transport};
 use crate::stats::Stats;
@@ -20,6 +21,8 @@ use crate::stats::Stats;
 pub const TRACES_PATH: &str = "/althing/v1/traces";
 /// The longest list.
 pub const LIMIT_MAX: usize = 500;
+/// Each attribute of a search is compared with every span that is held.
+const ATTRIBUTES_MAX: usize = 16;
 
 /// The scope of permissions to traces. Its names are those of services.
 const SCOPE: &str = "traces";
@@ -87,12 +90,8 @@ impl Traces {
             Some(service) => may_read(service),
             None => caller.allows(&[Need::In(&Scope::Traces, Verb::Read, b"\0", b"\0")])?,
         };
-        let limit = filter.limit;
-        let mut found =
-            self.cluster.search(Filter { limit: if sees_all { limit } else { LIMIT_MAX }, ..filter }).await;
-        found.traces.retain(|trace| sees_all || may_read(&trace.service));
-        found.traces.truncate(limit);
-        Ok(json::ok(&found))
+        let is_visible = |trace: &Summary| sees_all || may_read(&trace.service);
+        Ok(json::ok(&self.cluster.search(filter, &is_visible).await?))
     }
 
     async fn show(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
@@ -120,8 +119,8 @@ impl Traces {
         }
         let found = self
             .cluster
-            .search(Filter { id_prefix: Some(digits.clone()), limit: 2, ..Filter::default() })
-            .await;
+            .search(Filter { id_prefix: Some(digits.clone()), limit: 2, ..Filter::default() }, &|_| true)
+            .await?;
         match found.traces.as_slice() {
             [] => Err(not_found(&digits, &found.unreachable)),
             [only] => Ok(only.trace_id),
@@ -194,11 +193,8 @@ fn filter<B>(request: &Request<B>) -> Result<Filter, ApiError> {
             millis.ok_or_else(|| ApiError::invalid("min_duration_ms must be a number, at least 0"))?;
         filter.duration_us_min = (millis * 1000.0) as u64;
     }
-    if let Some(pair) = given("attribute") {
-        let (key, value) =
-            pair.split_once('=').ok_or_else(|| ApiError::invalid("attribute must be KEY=VALUE"))?;
-        filter.attribute = Some((key.trim().to_owned(), value.trim().to_owned()));
-    }
+    filter.further_attributes = attributes(request)?;
+    filter.attribute = filter.further_attributes.pop();
     for (name, bound) in [("from_ms", &mut filter.from_unix_us), ("to_ms", &mut filter.to_unix_us)] {
         if let Some(millis) = given(name) {
             let invalid = |_| ApiError::invalid(format_args!("{name} must be a time in Unix milliseconds"));
@@ -206,6 +202,20 @@ fn filter<B>(request: &Request<B>) -> Result<Filter, ApiError> {
         }
     }
     Ok(filter)
+}
+
+fn attributes<B>(request: &Request<B>) -> Result<Vec<(String, String)>, ApiError> {
+    let parameters = form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes());
+    let mut attributes = Vec::new();
+    for (_, pair) in parameters.filter(|(name, pair)| name == "attribute" && !pair.is_empty()) {
+        let (key, value) =
+            pair.split_once('=').ok_or_else(|| ApiError::invalid("attribute must be KEY=VALUE"))?;
+        attributes.push((key.trim().to_owned(), value.trim().to_owned()));
+    }
+    if attributes.len() > ATTRIBUTES_MAX {
+        return Err(ApiError::invalid(format_args!("a search takes at most {ATTRIBUTES_MAX} attributes")));
+    }
+    Ok(attributes)
 }
 
 fn not_found(id: impl std::fmt::Display, unreachable: &[String]) -> ApiError {

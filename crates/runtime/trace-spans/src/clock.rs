@@ -32,8 +32,8 @@ impl Tick {
     }
 }
 
-/// Follows a step of the wall clock. Call it before converting a span's ticks.
-pub(crate) fn calibrate() {
+/// Follows a step of the wall clock. Call it before converting a span's ticks. Returns the time.
+pub(crate) fn calibrate() -> Tick {
     let before = Tick::now();
     let wall = nanos(timing::unix_now());
     let was_preempted = nanos(Tick::now().since(before)) > STEP_NS_MIN / 2;
@@ -41,6 +41,7 @@ pub(crate) fn calibrate() {
     if known == 0 || (!was_preempted && known.abs_diff(measured) > STEP_NS_MIN) {
         BOOT_UNIX_NS.store(measured, Ordering::Relaxed);
     }
+    before
 }
 
 pub(crate) fn nanos(duration: Duration) -> u64 {

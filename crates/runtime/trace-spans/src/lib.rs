@@ -12,8 +12,9 @@
 //! Invariants:
 //! - CheapUnlessKept  A request without trace headers and with one store call takes no lock and allocates nothing, unless it is kept.
 //! - BoundedMemory    The recorder never holds more than its limit, and one class of traces cannot evict another.
+//! - LossIsKnown      If spans of a trace were evicted, its [`Loss`] says so, or says that this is no longer known.
 //!
-//! Not here: OTLP, and collecting a trace from several members (`trace-service`).
+//! Not here: OTLP, searches, files, and collecting a trace from several members (`trace-service`).
 
 mod buffer;
 mod clock;
@@ -21,6 +22,8 @@ mod context;
 mod critical_path;
 mod current;
 mod detail;
+mod evicted;
+mod gap;
 mod ids;
 mod ratio;
 mod record;
@@ -34,18 +37,20 @@ mod sync_log;
 mod trace;
 mod trim;
 
-pub use buffer::TracePart;
+pub use buffer::{Reach, SavedPart, Scan, TracePart};
 pub use clock::Tick;
 pub use context::{Context, REQUEST_ID, TRACEPARENT, TRACESTATE, request_id};
 pub use current::{PendingCall, annotate, begin_read, begin_write, current, note_queued, quiet};
 pub use detail::{Attributes, Detail, Event, Link};
+pub use evicted::Loss;
+pub use gap::{Gap, GapKind};
 pub use ids::{ParseIdError, SpanId, TraceId};
 pub use ratio::SampleRatio;
-pub use record::{ATTRIBUTES_MAX, Kind, SpanRecord};
+pub use record::{ATTRIBUTES_MAX, Kind, REQUEST_ID_KEY, SpanRecord};
 pub use recorder::{KeepNotice, MEMORY_BYTES_DEFAULT, Recorder, recorder};
 pub use sampler::Reason;
 pub use span::{Scoped, Span};
 pub use store_call::WriteTiming;
-pub use summary::{Filter, Summary};
+pub use summary::Summary;
 pub use sync_log::SyncLog;
 pub use trace::{CriticalPiece, Trace, TraceSpan};

@@ -19,7 +19,7 @@ const VALUE_BYTES_MAX: usize = 1024;
 pub(crate) const ALLOCATION_BYTES: usize = 16;
 
 /// The attribute that holds the request's id.
-pub(crate) const REQUEST_ID_KEY: &str = "request.id";
+pub const REQUEST_ID_KEY: &str = "request.id";
 /// The attribute of a span that its parent did not wait for.
 const BACKGROUND_KEY: &str = "althing.background";
 

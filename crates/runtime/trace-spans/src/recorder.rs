@@ -10,14 +10,14 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use types::sync::lock;
 
-use crate::buffer::{Buffer, Entry, TracePart};
+use crate::buffer::{Buffer, Entry, Reach, SavedPart, Scan, TracePart};
 use crate::clock::{self, Tick};
+use crate::evicted::Loss;
 use crate::ids::TraceId;
 use crate::ratio::SampleRatio;
 use crate::record::{Kind, SpanRecord};
 use crate::sampler::{Observation, Rate, RateLimiter, Reason, Sampler};
 use crate::store_call::Replication;
-use crate::summary::{Filter, Summary};
 
 /// The memory for traces unless [`Recorder::set_memory_bytes`] says otherwise.
 pub const MEMORY_BYTES_DEFAULT: usize = 16 << 20;
@@ -53,6 +53,7 @@ pub struct Recorder {
     recent_limiter: RateLimiter,
     log_limiter: RateLimiter,
     has_notices: Notify,
+    has_errors: Notify,
     held: Mutex<Held>,
 }
 
@@ -90,6 +91,7 @@ impl Default for Recorder {
             recent_limiter: RateLimiter::default(),
             log_limiter: RateLimiter::default(),
             has_notices: Notify::new(),
+            has_errors: Notify::new(),
             held: Mutex::default(),
         }
     }
@@ -122,7 +124,7 @@ impl Recorder {
 
     /// Takes spans that an application has sent, and samples them like our own.
     pub fn receive(&self, spans: Vec<SpanRecord>) {
-        let now = Tick::now();
+        let now = clock::calibrate();
         let mut traces: BTreeMap<TraceId, (Option<Reason>, Vec<SpanRecord>)> = BTreeMap::new();
         for span in spans {
             let (reason, spans) = traces.entry(span.trace_id).or_default();
@@ -130,14 +132,14 @@ impl Recorder {
             spans.push(span);
         }
         for (trace_id, (reason, spans)) in traces {
-            self.record(trace_id, spans, reason, false);
+            self.record(now, trace_id, spans, reason, false);
         }
     }
 
     /// Takes over what another process has recorded and sampled: see [`take`](Recorder::take).
     pub fn adopt(&self, part: TracePart) {
         let is_requested = part.reason == Some(Reason::Requested);
-        self.add(part, Source::Here { is_requested });
+        self.add(clock::calibrate(), part, Source::Here { is_requested });
     }
 
     /// Removes traces of about `bytes_max` in all, for a process that hands them to a member.
@@ -150,23 +152,48 @@ impl Recorder {
         lock(&self.held).buffer.get(trace_id).cloned()
     }
 
-    /// Describes this process's parts of some traces.
-    pub fn summaries(&self, trace_ids: &[TraceId]) -> Vec<Summary> {
-        let held = lock(&self.held);
-        trace_ids.iter().filter_map(|id| Summary::of(held.buffer.get(*id)?)).collect()
+    /// What this process may have lost of a trace.
+    pub fn loss(&self, trace_id: TraceId) -> Loss {
+        lock(&self.held).buffer.loss(trace_id)
     }
 
-    /// The newest traces whose parts in this process match, with their start times in microseconds since 1970.
-    pub fn search(&self, filter: &Filter) -> Vec<(u64, TraceId)> {
-        let mut found = Vec::new();
-        for class in lock(&self.held).buffer.classes() {
-            let matching = class.filter(|part| filter.matches(part)).filter_map(Summary::of);
-            found
-                .extend(matching.take(filter.limit).map(|summary| (summary.start_unix_us, summary.trace_id)));
+    /// How far back this process's traces go.
+    pub fn reach(&self) -> Reach {
+        lock(&self.held).buffer.reach()
+    }
+
+    /// Visits this process's parts of some traces.
+    pub fn visit(&self, trace_ids: &[TraceId], visit: &mut dyn FnMut(&TracePart)) {
+        for id in trace_ids {
+            if let Some(part) = lock(&self.held).buffer.get(*id) {
+                visit(part);
+            }
         }
-        found.sort_unstable_by(|a, b| b.cmp(a));
-        found.truncate(filter.limit);
-        found
+    }
+
+    /// Visits the next few of all parts. Returns whether the scan goes on.
+    pub fn scan(&self, scan: &mut Scan, visit: &mut dyn FnMut(&TracePart)) -> bool {
+        lock(&self.held).buffer.scan(scan, visit)
+    }
+
+    /// Waits for failed traces that are new or have changed. Returns the oldest, of about `bytes_max` in all.
+    pub async fn next_errors(&self, bytes_max: usize) -> Vec<SavedPart> {
+        loop {
+            let errors = lock(&self.held).buffer.unsaved_errors(bytes_max);
+            if !errors.is_empty() {
+                return errors;
+            }
+            self.has_errors.notified().await;
+        }
+    }
+
+    /// Before the first request, takes back what [`next_errors`](Recorder::next_errors) gave an earlier process, in that order.
+    /// `saved` has every error since the given time.
+    pub fn restore_errors(&self, saved: Vec<SavedPart>, since_unix_us: u64) {
+        let memory_bytes = self.memory_bytes.load(Ordering::Relaxed);
+        if memory_bytes > 0 {
+            lock(&self.held).buffer.restore_errors(saved, since_unix_us, memory_bytes);
+        }
     }
 
     /// Waits until there is something to tell the peers.
@@ -182,10 +209,10 @@ impl Recorder {
 
     /// Does what a peer's notice asks. Spans of that trace that arrive later are kept too.
     pub fn handle_notice(&self, KeepNotice { trace_id, reason, writes }: KeepNotice) {
-        clock::calibrate();
+        let now = clock::calibrate();
         let writes = writes.iter().take(NOTICE_WRITES_MAX);
         let spans = writes.flat_map(|write| write.local_syncs(trace_id)).collect();
-        self.add(TracePart { trace_id, reason: Some(reason), spans, dropped_spans: 0 }, Source::Peer);
+        self.add(now, TracePart { trace_id, reason: Some(reason), spans, dropped_spans: 0 }, Source::Peer);
     }
 
     /// From now on, our own spans of kept traces and of those that an application has sampled are queued for export.
@@ -209,27 +236,31 @@ impl Recorder {
 
     pub(crate) fn record(
         &self,
+        now: Tick,
         trace_id: TraceId,
         spans: Vec<SpanRecord>,
         reason: Option<Reason>,
         is_requested: bool,
     ) {
-        self.add(TracePart { trace_id, reason, spans, dropped_spans: 0 }, Source::Here { is_requested });
+        self.add(now, TracePart { trace_id, reason, spans, dropped_spans: 0 }, Source::Here { is_requested });
     }
 
-    fn add(&self, mut part: TracePart, source: Source) {
+    fn add(&self, now: Tick, mut part: TracePart, source: Source) {
         let memory_bytes = self.memory_bytes.load(Ordering::Relaxed);
         if memory_bytes == 0 {
             return;
         }
         part.spans.iter_mut().for_each(SpanRecord::truncate);
         let Held { buffer, notices, exports } = &mut *lock(&self.held);
-        let known = buffer.get(part.trace_id).and_then(|known| known.reason);
-        let decided = part.reason.filter(|_| source != Source::Peer && part.reason > known);
+        let reason = part.reason;
+        let (entry, known) = buffer.add(part, now.unix_ns(), memory_bytes);
+        let decided = reason.filter(|_| source != Source::Peer && reason > known);
         if let Some(reason) = decided {
             self.kept[reason as usize].add(1);
         }
-        let entry = buffer.add(part, memory_bytes);
+        if entry.part.reason == Some(Reason::Error) {
+            self.has_errors.notify_one();
+        }
         entry.is_requested |= source == (Source::Here { is_requested: true });
         if entry.part.reason.is_some() || entry.is_requested {
             self.queue_exports(entry, exports);
@@ -289,7 +320,7 @@ mod tests {
     fn a_sampled_trace_of_a_standalone_gateway_is_exported_even_if_it_was_not_kept() {
         let (gateway, member, trace_id) = (Recorder::default(), Recorder::default(), TraceId::random());
         member.enable_export();
-        gateway.record(trace_id, vec![span(trace_id, 1, 0, (0, 3))], None, true);
+        gateway.record(Tick(0), trace_id, vec![span(trace_id, 1, 0, (0, 3))], None, true);
         gateway.take(usize::MAX).into_iter().for_each(|part| member.adopt(part));
         assert_eq!(member.take_exports(10).len(), 1);
     }
@@ -298,14 +329,13 @@ mod tests {
     async fn a_peer_keeps_and_exports_its_part_once_the_root_is_kept() {
         let (root, peer, trace_id) = (Recorder::default(), Recorder::default(), TraceId::random());
         peer.enable_export();
-        peer.record(trace_id, vec![span(trace_id, 2, 1, (1, 2))], None, false);
-        assert_eq!((peer.search(&Filter::default()).len(), peer.take_exports(10).len()), (0, 0));
+        peer.record(Tick(0), trace_id, vec![span(trace_id, 2, 1, (1, 2))], None, false);
+        assert_eq!((peer.part(trace_id).unwrap().reason, peer.take_exports(10).len()), (None, 0));
 
-        root.record(trace_id, vec![span(trace_id, 1, 0, (0, 3))], Some(Reason::Slow), false);
+        root.record(Tick(0), trace_id, vec![span(trace_id, 1, 0, (0, 3))], Some(Reason::Slow), false);
         root.next_notices().await.into_iter().for_each(|notice| peer.handle_notice(notice));
         peer.receive(vec![SpanRecord { is_external: true, ..span(trace_id, 3, 1, (2, 3)) }]);
 
-        assert_eq!(peer.search(&Filter::default()), [(1, trace_id)]);
         assert_eq!(
             peer.part(trace_id).map(|part| (part.reason, part.spans.len())),
             Some((Some(Reason::Slow), 2))

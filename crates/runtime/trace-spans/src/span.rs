@@ -132,7 +132,7 @@ impl Span {
             }
             let trace_id = own.trace_id;
             spans.push(own);
-            recorder.record(trace_id, spans, reason, is_requested);
+            recorder.record(end, trace_id, spans, reason, is_requested);
         }
         self.0 = None;
     }

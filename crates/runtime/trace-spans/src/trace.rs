@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::buffer::TracePart;
 use crate::critical_path::{Node, critical_path};
 use crate::detail::Detail;
+use crate::gap::Gap;
 use crate::ids::SpanId;
 use crate::record::{Kind, SpanRecord};
 use crate::summary::Summary;
@@ -22,6 +23,9 @@ pub struct Trace {
     pub dropped_spans: u64,
     /// Members that did not answer, so that their spans are missing.
     pub unreachable: Vec<String>,
+    /// Why it may lack spans. Releases up to 0.6.0 do not say.
+    #[serde(default)]
+    pub incomplete: Vec<Gap>,
     /// Depth first, siblings by start. A span whose parent is missing is a root.
     pub spans: Vec<TraceSpan>,
     /// Disjoint, in time order.
@@ -100,7 +104,14 @@ impl Trace {
         let spans: Vec<TraceSpan> = rows.iter().map(row).collect();
         (summary.service, summary.name) = (spans[0].service.clone(), spans[0].name.clone());
         let dropped_spans = whole.dropped_spans;
-        Some(Trace { summary, dropped_spans, unreachable: Vec::new(), spans, critical_path: path })
+        Some(Trace {
+            summary,
+            dropped_spans,
+            unreachable: Vec::new(),
+            incomplete: Vec::new(),
+            spans,
+            critical_path: path,
+        })
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod waterfall;
 
+use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
 use clap::builder::PossibleValuesParser;
@@ -9,7 +10,7 @@ use clap::{Args, Subcommand};
 use http::StatusCode;
 use serde_json::json;
 use trace_service::{LIMIT_MAX, TRACES_PATH, TraceList, is_trace_id};
-use trace_spans::{Context, Reason, Summary, Trace};
+use trace_spans::{Context, Reach, Reason, Summary, Trace};
 
 use self::waterfall::{Waterfall, duration};
 use crate::failure::{Failure, Outcome};
@@ -35,7 +36,7 @@ pub struct TraceArgs {
 
 #[derive(Debug, Subcommand)]
 enum TraceCommand {
-    /// List the kept traces
+    /// List the kept traces; with a filter, search all traces that the members hold
     List(Filter),
     /// Show a trace as a waterfall, with its critical path
     Show {
@@ -61,9 +62,9 @@ struct Filter {
     /// List only the traces with a span whose name contains this text
     #[arg(long, value_name = "TEXT")]
     operation: Option<String>,
-    /// List only the traces with this attribute on a span or resource
+    /// List only the traces with this attribute on a span or resource; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
-    tag: Option<String>,
+    tag: Vec<String>,
     /// List only the traces after this time: an age such as 15m, or UTC such as 2026-03-01T14:00:00Z
     #[arg(long, value_name = "TIME", value_parser = unix_ms)]
     since: Option<u64>,
@@ -125,29 +126,61 @@ async fn find(client: &Client, id: &str) -> Result<Trace, Failure> {
 }
 
 async fn list(client: &Client, args: &Filter) -> Outcome {
-    let parameters = [
+    let mut parameters = vec![
         ("limit", Some(args.limit.to_string())),
         ("reason", args.reason.clone()),
         ("service", args.service.clone()),
         ("operation", args.operation.clone()),
-        ("attribute", args.tag.clone()),
         ("from_ms", args.since.map(|time| time.to_string())),
         ("to_ms", args.until.map(|time| time.to_string())),
         ("min_duration_ms", args.min_duration.map(|least| (least.as_secs_f64() * 1000.0).to_string())),
     ];
+    let is_search =
+        !args.tag.is_empty() || parameters.iter().any(|(name, value)| *name != "limit" && value.is_some());
+    parameters.extend(args.tag.iter().map(|tag| ("attribute", Some(tag.clone()))));
     let list = search(client, &parameters).await?;
+    // Releases up to 0.6.0 ignore all tags but the first.
+    if args.tag.len() > 1 && list.reach.is_none() {
+        return Err(Failure::new("several --tag options need cluster version 6"));
+    }
     warn_of(&list.unreachable);
     if client.json {
         return output::json(&json!(list));
     }
     if list.traces.is_empty() {
-        return output::line(
-            "no kept traces match: members keep errors, slow requests and those with a sampled traceparent",
-        );
+        output::line(
+            "no traces match: members keep errors, slow requests and those with a sampled traceparent",
+        )?;
+    } else {
+        output::line(table(&list.traces))?;
     }
+    match list.reach {
+        // Not on standard output, where scripts expect only the table.
+        Some(reach) => eprintln!("{}", describe_reach(reach, is_search && args.reason.is_none())),
+        None => output::warning("below cluster version 6, a search may miss traces that the members hold"),
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn describe_reach(reach: Reach, has_recent: bool) -> String {
+    let now = timing::unix_now();
+    let age = |unix_us| {
+        let age = now.saturating_sub(Duration::from_micros(unix_us));
+        humantime::format_duration(Duration::from_secs(age.as_secs()))
+    };
+    let kept = format!(
+        "searched back {} for errors, {} for slow traces, {} for sampled ones",
+        age(reach.error_unix_us),
+        age(reach.slow_unix_us),
+        age(reach.sampled_unix_us)
+    );
+    if has_recent { format!("{kept}, {} for the rest", age(reach.recent_unix_us)) } else { kept }
+}
+
+fn table(traces: &[Summary]) -> Table {
     let mut table = Table::new(&["trace", "started", "duration", "spans", "kept", "request"]);
-    for trace in &list.traces {
-        let reason = trace.reason.map_or("", Reason::name);
+    for trace in traces {
+        let reason = trace.reason.map_or("no", Reason::name);
         table.add_row([
             Cell::new(trace.trace_id),
             Cell::new(started(trace)),
@@ -161,7 +194,7 @@ async fn list(client: &Client, args: &Filter) -> Outcome {
             Cell::new(format_args!("{}: {}", trace.service, trace.name)),
         ]);
     }
-    output::line(table)
+    table
 }
 
 async fn search(client: &Client, parameters: &[(&str, Option<String>)]) -> Result<TraceList, ApiFailure> {

@@ -55,7 +55,11 @@ impl Waterfall<'_> {
         if let Some(id) = &summary.request_id {
             writeln!(f, "request id {}", escape::controls(id))?;
         }
-        if self.trace.dropped_spans > 0 {
+        for gap in &self.trace.incomplete {
+            writeln!(f, "incomplete: {}", escape::controls(&gap.message))?;
+        }
+        // Releases up to 0.6.0 report only this gap.
+        if self.trace.incomplete.is_empty() && self.trace.dropped_spans > 0 {
             writeln!(f, "{} further spans were dropped: the trace is too large", self.trace.dropped_spans)?;
         }
         writeln!(f)
