@@ -19,7 +19,8 @@ pub use consul::{Consul, ConsulNode, is_url as is_consul_url, read_catalog};
 pub use endpoint::Endpoint;
 pub use rdb::{
     Connection as RedisConnection, RedisConfig, RedisPlan, RedisUser, SlotOwner, WayIn as RedisWayIn,
-    endpoint as redis_endpoint, fallback, is_url as is_redis_url, part as redis_info_part, promote,
+    await_replica as await_redis_replica, endpoint as redis_endpoint, fallback, is_url as is_redis_url,
+    part as redis_info_part, promote,
 };
 pub use serving::Stream;
 pub use znode_image::download as download_znodes;

@@ -5,24 +5,25 @@ import argparse
 import binascii
 import itertools
 import json
+import os
 import random
 import signal
-import socket
 import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 
 from following import catch_up, everything, new_cluster, serves
 from grammar import commands
-from importing import HOSTED, Fixture, Source, without
+from importing import HOSTED, Fixture, Source, proxy, without
 from peers import Connection
 from starter import free_port, wait_until
 
 SLOTS = (range(4000), range(4000, 12000), range(12000, 16384))
 LIBRARY = "#!lua name=jobs\nredis.register_function('f', function() return 1 end)"
+SCANNING_USER = ("--user", "mover", "on", ">a", "~*", "&*", "+@all", "-psync")
 STILL_WRITING = "clients still write to the source"
 YEAR_2100_MS = 4_102_444_800_000
 # Less than the values of a million keys.
@@ -47,26 +48,8 @@ def repeating(act: Callable[[], object]) -> Iterator[None]:
         running.result()
 
 
-@contextmanager
-def hiding_counters(port: int) -> Iterator[str]:
-    """Yields the URL of a proxy whose INFO does not count writes."""
-
-    def relay(sender: socket.socket, receiver: socket.socket) -> None:
-        with suppress(OSError):
-            while data := sender.recv(1 << 20):
-                receiver.sendall(data.replace(b"cmdstat_", b"hidden__").replace(b"\nrdb_", b"\nxxx_"))
-            receiver.shutdown(socket.SHUT_RDWR)
-
-    def accept() -> None:
-        with suppress(OSError):
-            while True:
-                ends = listener.accept()[0], socket.create_connection(("127.0.0.1", port))
-                for pair in (ends, ends[::-1]):
-                    threading.Thread(target=relay, args=pair, daemon=True).start()
-
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        threading.Thread(target=accept, daemon=True).start()
-        yield f"redis://127.0.0.1:{listener.getsockname()[1]}"
+def hide_counters(data: bytes) -> bytes:
+    return data.replace(b"cmdstat_", b"hidden__").replace(b"\nrdb_", b"\nxxx_")
 
 
 def route(nodes: list[Connection], lines: list[str]) -> None:
@@ -86,6 +69,15 @@ class Checks(Fixture):
             node.client.call(f"cluster meet 127.0.0.1 {nodes[0].port} {buses[0]}")
         wait_until(lambda: all("cluster_state:ok" in node.client.call("cluster info") for node in nodes))
         return nodes
+
+    def new_node(self, nodes: list[Source]) -> Source:
+        bus = str(free_port())
+        new = self.source("--cluster-enabled", "yes", "--cluster-port", bus, *SCANNING_USER)
+        for node in nodes:
+            node.client.call(f"cluster meet 127.0.0.1 {new.port} {bus}")
+        wait_until(lambda: "cluster_state:ok" in new.client.call("cluster info"))
+        wait_until(lambda: all(new.client.call("cluster myid") in node.client.call("cluster nodes") for node in nodes))
+        return new
 
     def assert_same(self, source: Source) -> None:
         ours, theirs = everything(self.target.port), everything(source.port)
@@ -133,6 +125,70 @@ class Checks(Fixture):
             running.cut_over()
             assert 8000 < self.target.call("ttl session:1") <= 9001
 
+    def check_whole_databases_change_without_a_notification(self) -> None:
+        source = self.source(*HOSTED, *without("CLIENT"), "--notify-keyspace-events", "EA")
+        running = self.follow(source.url)
+        for command in ("flushall", "flushdb", "swapdb 0 1"):
+            self.order(source)
+            source.client.call(command)
+            wait_until(lambda: self.target.call("dbsize") == 0)
+        running.cut_over()
+
+    def check_redis_6_is_scanned_if_only_psync_is_forbidden(self) -> None:
+        self.program = os.environ["REDIS6_SERVER"]
+        source = self.source(*SCANNING_USER)
+        assert "by SCAN and DUMP" not in self.althing(0, "assess", source.url)
+        running = self.follow(source.url.replace("//", "//mover:a@"))
+        self.order(source)
+        running.cut_over()
+        assert source.client.info("total_forks") == "0"
+
+    def check_the_advice_for_a_replica_works(self) -> None:
+        primary = self.source()
+        primary.client.call("set token a")
+        replica = self.replica(primary, *HOSTED)
+        [advice] = json.loads(self.althing(0, "assess", "--json", replica.url))["commands"]
+        self.start_import("--skip-plan", replica.url).await_end(1, "it is a replica")
+        assert self.target.call("del token") == 0, "the refused import has left the keyspace read-only"
+        assert "imported: 1 keys" in self.althing(0, *advice.split()[1:], "--skip-plan")
+
+    def check_a_slot_moves_to_a_new_node(self) -> None:
+        nodes = self.shards(lambda: SCANNING_USER)
+        old = nodes[2]
+        # The third shard has these keys, and the first does not show their move.
+        for login, key in (("", "a"), ("mover:a@", "x")):
+            self.target.call("flushall")
+            url, new = nodes[0].url.replace("//", f"//{login}"), self.new_node(nodes)
+            nodes.append(new)
+            setslot, new_id = f"cluster setslot {old.client.call(f'cluster keyslot {key}')}", new.client.call("cluster myid")
+            old.client.call(f"set {key} 1")
+            running = self.follow(url)
+            new.client.call(f"{setslot} importing {old.client.call('cluster myid')}")
+            old.client.call(f"{setslot} migrating {new_id}")
+            old.client.call(f"migrate 127.0.0.1 {new.port} {key} 0 60000")
+            running.await_end(1, "slots are being moved")
+            assert "slots are being moved" in self.althing(1, "compare", url)
+            for node in reversed(nodes):
+                node.client.call(f"{setslot} node {new_id}")
+            running = self.follow(url)
+            new.client.call(f"incr {key}")
+            running.cut_over()
+            assert self.target.call(f"get {key}") == "2"
+
+    def check_a_new_node_that_got_a_slot_unseen_is_followed(self) -> None:
+        nodes = self.shards(lambda: SCANNING_USER)
+        for login, key in (("", "a"), ("mover:a@", "x")):
+            self.target.call("flushall")
+            running, new = self.follow(nodes[0].url.replace("//", f"//{login}")), self.new_node(nodes)
+            nodes.append(new)
+            new.client.call("cluster bumpepoch")
+            for node in reversed(nodes):
+                node.client.call(f"cluster setslot {new.client.call(f'cluster keyslot {key}')} node {new.client.call('cluster myid')}")
+            new.client.call(f"set {key} 1")
+            running.await_words("following;")
+            running.cut_over()
+            assert self.target.call(f"get {key}") == "1"
+
     def check_the_cut_over_needs_no_notification(self) -> None:
         source = self.source(*HOSTED, *without("SUBSCRIBE", "PSUBSCRIBE"))
         source.client.call("mset changed 1 deleted 1 expiring 1")
@@ -160,19 +216,16 @@ class Checks(Fixture):
 
     def check_a_writer_is_found_without_counters(self) -> None:
         source = self.source(*HOSTED)
-        with hiding_counters(source.port) as url:
+        with proxy(source.port, hide_counters) as port:
+            url = f"redis://127.0.0.1:{port}"
             with repeating(lambda: source.client.call("incr visits")):
                 self.follow(url).cut_over(1, '"visits" in database 0 has changed')
             self.follow(url).cut_over()
         self.assert_same(source)
 
     def check_the_failover_of_a_shard_is_followed_in_both_ways(self) -> None:
-        user = ("--user", "mover", "on", ">a", "~*", "&*", "+@all", "-psync")
-        nodes = self.shards(lambda: user)
-        bus = str(free_port())
-        spare = self.source("--cluster-enabled", "yes", "--cluster-port", bus, *user)
-        for node in nodes:
-            node.client.call(f"cluster meet 127.0.0.1 {spare.port} {bus}")
+        nodes = self.shards(lambda: SCANNING_USER)
+        spare = self.new_node(nodes)
         wait_until(lambda: spare.client.pipeline([f"cluster replicate {nodes[0].client.call('cluster myid')}"]) == ["OK"])
         for login in ("", "mover:a@"):
             self.target.call("flushall")
@@ -284,7 +337,7 @@ class Checks(Fixture):
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("althing", help="the program; VALKEY_SERVER names the source")
+    parser.add_argument("althing", help="the program; VALKEY_SERVER and REDIS6_SERVER name the sources")
     parser.add_argument("--only", default="", help="a part of a check's name")
     parser.add_argument("--keys", type=int, help="only move a cluster with TLS and logins, which has so many keys")
     options = parser.parse_args()

@@ -4,9 +4,12 @@
 import os
 import re
 import signal
+import socket
 import subprocess
 import tempfile
-from contextlib import ExitStack
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from following import Cluster, serves
@@ -19,6 +22,28 @@ def without(*commands: str) -> tuple[str, ...]:
 
 
 HOSTED = without("SYNC", "PSYNC", "CONFIG", "DEBUG")
+
+
+@contextmanager
+def proxy(port: int, alter: Callable[[bytes], bytes]) -> Iterator[int]:
+    """Yields the port of a proxy that passes all data through `alter`."""
+
+    def relay(sender: socket.socket, receiver: socket.socket) -> None:
+        with suppress(OSError):
+            while data := sender.recv(1 << 20):
+                receiver.sendall(alter(data))
+            receiver.shutdown(socket.SHUT_RDWR)
+
+    def accept() -> None:
+        with suppress(OSError):
+            while True:
+                ends = listener.accept()[0], socket.create_connection(("127.0.0.1", port))
+                for pair in (ends, ends[::-1]):
+                    threading.Thread(target=relay, args=pair, daemon=True).start()
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=accept, daemon=True).start()
+        yield listener.getsockname()[1]
 
 
 class Source:
@@ -104,8 +129,8 @@ class Fixture:
         source.start()
         return source
 
-    def replica(self, primary: Source) -> Source:
-        replica = self.source("--replicaof", "127.0.0.1", str(primary.port))
+    def replica(self, primary: Source, *flags: str) -> Source:
+        replica = self.source("--replicaof", "127.0.0.1", str(primary.port), *flags)
         wait_until(lambda: replica.client.info("master_link_status") == "up")
         return replica
 

@@ -3,15 +3,18 @@
 
 import argparse
 import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
 
 from following import catch_up, new_cluster
-from importing import HOSTED, Fixture, Import, Source
+from importing import HOSTED, Fixture, Import, Source, proxy
 from starter import wait_until
 
 # A server that waits for the import outlasts the check.
 SLOW_SHUTDOWN = ("--shutdown-timeout", "3600")
 SNAPSHOTS = ("--save", "3600", "1")
-KEPT = '"orders" in database 0 is missing or differs there; the copy is kept'
+KEPT = '"orders" in database 0 is not the same on both sides; the copy is kept'
+LIBRARY = "#!lua name=jobs\nredis.register_function('f', function() return 1 end)"
 SCANNING_USER = ("--user", "mover", "on", ">secret", "~*", "&*", "+@all", "-psync", "-sync")
 
 
@@ -28,6 +31,52 @@ class Checks(Fixture):
         self.order(source)
         catch_up(replica.client, source.port)
         return source, replica, running
+
+    def behind_proxy(self, primary: Source, *flags: str) -> tuple[Source, threading.Event]:
+        """A replica whose link stalls at the key `held`, unless the event is set."""
+        flows = threading.Event()
+
+        def hold(data: bytes) -> bytes:
+            if b"held" in data:
+                flows.wait()
+            return data
+
+        port = self.stack.enter_context(proxy(primary.port, hold))
+        return self.replica(primary, "--replicaof", "127.0.0.1", str(port), *flags), flows
+
+    def check_a_stalled_replica_is_no_success(self) -> None:
+        primary = self.source()
+        middle, flows = self.behind_proxy(primary, "--repl-timeout", "3600")
+        replica = self.replica(middle, "--repl-timeout", "3600")
+        primary.client.call("set held a")
+        with ThreadPoolExecutor() as pool:
+            compared = pool.submit(self.althing, 4, "compare", replica.url)
+            assert "replica that lags" in self.althing(1, "import", "--skip-plan", replica.url)
+            assert "replica that lags" in compared.result()
+        self.follow(replica.url).cut_over(1, "replica that lags")
+        running = self.follow(replica.url)
+        running.process.send_signal(signal.SIGINT)
+        running.await_words("draining")
+        flows.set()
+        running.await_end(0, "imported: 1 keys")
+        self.althing(0, "compare", replica.url)
+        self.target.call("flushall")
+        assert "imported: 1 keys" in self.althing(0, "import", "--skip-plan", replica.url)
+
+    def check_a_replica_of_a_hidden_primary_needs_a_live_link(self) -> None:
+        primary = self.source("--repl-ping-replica-period", "1")
+        primary.client.call("config set requirepass other")
+        replica, _ = self.behind_proxy(primary, "--masterauth", "other")
+        running = self.follow(replica.url)
+        self.order(primary)
+        running.cut_over(0, "the primary cannot be asked")
+        self.target.call("flushall")
+        primary.client.call("set held a")
+        running = self.follow(replica.url)
+        running.process.send_signal(signal.SIGINT)
+        running.await_words("the primary cannot be asked")
+        replica.client.call("config set masterauth wrong repl-timeout 5")
+        running.await_end(1, "has lost its primary")
 
     def check_no_command_leaves_a_file_at_the_source(self) -> None:
         source, _, running = self.followed()
@@ -95,6 +144,32 @@ class Checks(Fixture):
                 running = self.follow("--replace-copy", source.url)
                 assert self.target.call("llen orders") == 1
             running.kill()
+
+    def check_a_lost_deletion_keeps_the_copy(self) -> None:
+        for flags in ((), HOSTED):
+            self.target.pipeline(["flushall", "function flush"])
+            source = self.source(*flags)
+            source.client.exchange([["rpush", "jobs", "a"], ["set", "token", "a", "ex", "90000"], ["function", "load", LIBRARY], ["save"]])
+            for lost, what in (("lpop jobs", '"jobs"'), ("expire token 900", '"token"'), ("function flush", "a function library")):
+                source.client.call(lost)
+                running = self.follow("--replace-copy", source.url)
+                source.stop()
+                source.start()
+                running.await_words(what)
+                running.await_end(1, "the copy is kept")
+
+    def check_new_keys_after_a_clean_restart_are_followed(self) -> None:
+        source = self.source(*SNAPSHOTS, *SCANNING_USER)
+        self.replica(source)
+        for key, url in (("replicated", source.url), ("scanned", as_mover(source))):
+            running = self.follow(url)
+            self.order(source)
+            running.kill()
+            source.stop(signal.SIGTERM)
+            source.start()
+            source.client.call(f"set {key} a")
+            self.follow(url).cut_over()
+            assert self.target.pipeline([f"get {key}", "flushall"])[0] == "a"
 
     def check_a_crash_that_loses_nothing_is_followed(self) -> None:
         for flags in ((), HOSTED):

@@ -1,5 +1,6 @@
 //! Beside Redis 8 and Valkey 9: moving in from them, and costs.
 
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::ensure;
@@ -18,11 +19,8 @@ pub(super) fn moving(althing: &Althing) -> anyhow::Result<()> {
         .arg(&althing.binary)
         .arg(cluster.endpoints())
         .args(ports))?;
-    let conda = |name: &str, package: &str| {
-        tools::conda_programs(name, &[package]).map(|programs| programs.join("redis-server"))
-    };
     run(python("live_move.py")?
-        .env("REDIS6_SERVER", conda("redis6", "redis-server=6.2")?)
+        .env("REDIS6_SERVER", redis6()?)
         .env("REDIS7_SERVER", super::programs::server()?)
         .arg(&althing.binary)
         .args([cluster.endpoints(), cluster.port("redis", 0).to_string()])
@@ -31,6 +29,7 @@ pub(super) fn moving(althing: &Althing) -> anyhow::Result<()> {
 
 pub(super) fn imports(althing: &Althing, name: &str, args: &[&str]) -> anyhow::Result<()> {
     run(with_own_members(althing, name)
+        .env("REDIS6_SERVER", redis6()?)
         .env("REDIS_SERVER", super::programs::server()?)
         .env("VALKEY_SERVER", super::programs::valkey()?.join("valkey-server"))
         .args(args))
@@ -71,6 +70,10 @@ pub(super) fn with_own_members(althing: &Althing, name: &str) -> Command {
     let mut command = Command::new("python3");
     command.arg("-B").arg(script(name)).arg(&althing.binary);
     command
+}
+
+fn redis6() -> anyhow::Result<PathBuf> {
+    Ok(tools::conda_programs("redis6", &["redis-server=6.2"])?.join("redis-server"))
 }
 
 fn run_on_new_member(althing: &Althing, name: &str, args: &[&str]) -> anyhow::Result<()> {

@@ -51,7 +51,7 @@ pub(crate) enum Item {
     Functions,
     /// The databases of a Redis that cannot be listed.
     Databases,
-    /// The primary of a Redis replica that has lost its link.
+    /// The primary of a Redis replica that lags, or has lost its link.
     Primary,
 }
 

@@ -24,6 +24,12 @@ pub(super) async fn give(endpoint: &Endpoint, keyspace: &str, plan: &RedisPlan, 
             assessment.warn(Finding::new(KIND, "by SCAN and DUMP", detail));
             follow
         }
+        Ok(RedisWayIn::Once(why)) => {
+            let detail =
+                format!("name the primary instead, or stop the writers for the whole copy, because {why}");
+            assessment.warn(Finding::new(KIND, "without --follow", detail));
+            url(endpoint)
+        }
         Ok(RedisWayIn::Files(why)) => {
             let detail = format!(
                 "stop the writers, export an RDB file of each shard, and add the plan's users and settings yourself, because {why}"

@@ -45,6 +45,8 @@ const PAYLOAD_TRAILER_BYTES: usize = 10;
 pub(crate) struct Sides {
     primaries: Vec<SlotOwner>,
     is_cluster: bool,
+    /// Why the source, a replica, may lack writes from before the comparison.
+    lag: Option<std::io::Error>,
     ours: Client,
     path: String,
     /// How far the cluster's clock is ahead of this machine's.
@@ -67,9 +69,6 @@ impl Sides {
         let listed = seed.primaries().await?;
         let is_cluster = listed.is_some();
         let primaries = listed.unwrap_or_else(|| vec![SlotOwner::alone(endpoint)]);
-        if primaries.iter().any(|primary| primary.is_moving_slots) {
-            return Err(Failure::new("the source's slots are being moved").next("compare when that is done"));
-        }
         let name = client.keyspace().unwrap_or(redis_store::MODEL);
         if let Some((cluster_id, port)) = althing_port(&seed) {
             compare::itself::check(client, name, cluster_id, port).await?;
@@ -85,7 +84,11 @@ impl Sides {
             failure => failure.into(),
         })?;
         let clock_offset_ms = contents.time_ms.map_or(0, |time_ms| time_ms - unix_ms());
-        Ok(Sides { primaries, is_cluster, ours, path, clock_offset_ms })
+        let lag = match seed.field("master_link_status") {
+            Some(_) if !is_cluster => migrate::await_redis_replica(endpoint).await.err(),
+            _ => None,
+        };
+        Ok(Sides { primaries, is_cluster, lag, ours, path, clock_offset_ms })
     }
 
     fn now_ms(&self) -> i64 {
@@ -107,6 +110,11 @@ impl Sides {
 
     async fn dump(&self, nodes: &mut [Node], only: Option<&[Item]>) -> Result<Dumps, Failure> {
         let mut dumps = Dumps::default();
+        if let Some(error) = &self.lag {
+            dumps
+                .others
+                .insert(Item::Primary, Suspect::Unreadable(format!("the source's data may be old: {error}")));
+        }
         for (node, primary) in nodes.iter_mut().zip(&self.primaries) {
             if node.field("master_link_status").is_some_and(|status| status != "up") {
                 let why = "the source is a replica whose link is down, so its data may be old";
@@ -210,7 +218,14 @@ impl compare::Sides for Sides {
             // Connecting first brings the two reads closer together.
             let mut nodes = Vec::new();
             for primary in &self.primaries {
-                nodes.push(Node::open(&primary.endpoint).await?);
+                let mut node = Node::open(&primary.endpoint).await?;
+                // Only the two nodes of a move show it.
+                if self.is_cluster && node.primaries().await?.iter().flatten().any(|it| it.is_moving_slots) {
+                    return Err(
+                        Failure::new("the source's slots are being moved").next("compare when that is done")
+                    );
+                }
+                nodes.push(node);
             }
             let (export, dumps) = try_join(self.export(), self.dump(&mut nodes, only)).await?;
             let ours = RdbFile::parse(export).map_err(Failure::new)?;

@@ -20,6 +20,7 @@ use super::connection::Connection;
 use super::feed::{self, Feed, Stop};
 use super::info::Status;
 use super::primary::{Primary, check_slots_stayed};
+use super::replica::Replica;
 use super::writers::{LateWrites, find_suspects};
 use super::{Target, fence, listeners, verify};
 use crate::QUIET_PERIOD;
@@ -33,6 +34,8 @@ pub(super) const START_AGAIN_HINT: &str = "keep the application on the source; e
 /// A copy that is ready to be opened.
 pub(super) struct CutOver {
     primaries: Vec<Primary>,
+    /// Those of them that are replicas of other servers.
+    replicas: Vec<Replica>,
     feeds: Vec<Feed>,
     /// For commands, to each primary.
     connections: Vec<Connection>,
@@ -56,8 +59,18 @@ impl CutOver {
         may_fence: bool,
         clock_offset_ms: i64,
     ) -> Result<CutOver, Stop> {
+        let mut replicas = Vec::new();
         if !may_fence {
-            mark(feeds, try_join_all(primaries.iter().map(Primary::status)).await?);
+            let mut ends = Vec::new();
+            for primary in &primaries {
+                let replica = Replica::find(&primary.server).await?;
+                ends.push(match &replica {
+                    Some(replica) => replica.catch_up().await?,
+                    None => primary.status().await?,
+                });
+                replicas.extend(replica);
+            }
+            mark(feeds, ends);
         }
         let since = Instant::now();
         if target.contents.time_ms.is_some() {
@@ -68,7 +81,8 @@ impl CutOver {
         }
         let connections = try_join_all(primaries.iter().map(|primary| primary.server.connect())).await?;
         let writers = Writers::Stopped { since };
-        let mut cut_over = CutOver { primaries, feeds: std::mem::take(feeds), connections, writers };
+        let mut cut_over =
+            CutOver { primaries, replicas, feeds: std::mem::take(feeds), connections, writers };
         let quieted = match may_fence {
             true => cut_over.pause_writers(target).await,
             false => cut_over.confirm_writers_stopped(target).await,
@@ -222,8 +236,9 @@ impl CutOver {
         join_all(self.connections.iter_mut().map(fence::unpause)).await;
     }
 
-    /// Fails if a stream's end may not be the source's last write, because another server may have taken over.
+    /// Fails if a stream's end may not be the source's last write, because a replica lags or another server may have taken over.
     async fn statuses(&mut self) -> io::Result<Vec<Status>> {
+        try_join_all(self.replicas.iter().map(Replica::catch_up)).await?;
         let statuses = try_join_all(self.connections.iter_mut().map(Connection::status)).await?;
         for ((status, feed), primary) in statuses.iter().zip(&self.feeds).zip(&self.primaries) {
             if status.stream.as_ref().is_some_and(|stream| *stream != feed.position.stream) {

@@ -212,9 +212,10 @@ impl<'a> Follower<'a> {
     }
 
     async fn scan(&mut self, primaries: Vec<Primary>) -> Result<scan::CutOver<'a>, Stop> {
-        let mut scanner = Scanner::open(self.target, primaries, self.may_erase).await?;
-        (self.has_followed, self.may_erase) = (true, false);
+        let mut scanner = Scanner::open(self.target, primaries).await?;
         scanner.subscribe().await?;
+        scanner.take_over(self.may_erase).await?;
+        (self.has_followed, self.may_erase) = (true, false);
         scanner.copy().await?;
         self.say_following();
         scanner.follow(&self.is_draining).await?;
@@ -266,7 +267,7 @@ impl<'a> Follower<'a> {
             room.report(self.target).await;
             let mut lag = 0;
             for (primary, feed) in primaries.iter_mut().zip(feeds.iter()) {
-                let status = primary.status().await?;
+                let status = primary.connect().await?.status().await?;
                 lag += status.offset.saturating_sub(feed.offset);
                 primary.replicas.extend(status.replicas);
             }

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use super::connection::{Connection, unexpected};
+use super::connection::{Connection, unexpected, unsupported};
 
 /// The text of a reply to `INFO`.
 pub(super) struct Info(pub(super) String);
 
 /// Where a server's replication stands at one instant.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Status {
     /// The id of its stream.
     pub(super) stream: Option<String>,
@@ -22,6 +22,12 @@ pub(super) struct Status {
     pub(super) is_cut_off: bool,
     /// The hosts and ports of its replicas.
     pub(super) replicas: BTreeSet<(String, u16)>,
+}
+
+impl Status {
+    pub(super) fn check_linked(&self) -> io::Result<()> {
+        if self.is_cut_off { Err(unsupported("it is a replica that has lost its primary")) } else { Ok(()) }
+    }
 }
 
 impl Connection {

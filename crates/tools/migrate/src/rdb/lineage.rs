@@ -1,7 +1,8 @@
 //! Decides whether a source still has every write that the copy got from it.
 //!
 //! Invariant `KeepsTheOnlyCopy`: unless the user allows it, a copy is overwritten only from a source that continues its history, or
-//! that has each of its keys with the same value. A restart or a failover can lose writes, and then only the copy has them.
+//! that has the same data. A restart or a failover can lose writes, and then only the copy has them. Deletions are such writes, and a
+//! key that has come back looks like a new one.
 
 use redis_machine::excerpt;
 use redis_machine::follow::Position;
@@ -65,7 +66,7 @@ pub(super) fn all_continue(source: &[Lineage], copy: &[Lineage]) -> bool {
 
 /// The refusal to overwrite a copy. `what` is an example of what would be lost.
 pub(super) fn would_erase(what: &str) -> Failure {
-    Failure::new(format_args!("the source has restarted, failed over or was replaced, and may have lost writes: {what} is missing or differs there; the copy is kept"))
+    Failure::new(format_args!("the source has restarted, failed over or was replaced, and may have lost writes: {what} is not the same on both sides; the copy is kept"))
         .next("`althing compare` lists the differences; `althing keyspace promote NAME` opens the copy, and --replace-copy overwrites it with the source's data")
 }
 

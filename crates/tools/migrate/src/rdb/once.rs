@@ -12,6 +12,7 @@ use super::detach::{Stay, Watch};
 use super::dump::{Dump, Totals};
 use super::feed::{Stop, check_room, send};
 use super::primary::{Primary, primaries};
+use super::replica::await_replica;
 use super::source::{Server, endpoint};
 use super::upload::{upload, upload_uses};
 use super::{Target, scan, warn_of_incomplete_import};
@@ -35,6 +36,9 @@ pub async fn import_url(client: &Client, url: &str, credentials: &Credentials) -
 
 async fn import(client: &Client, target: &Target, server: &Server) -> Result<Totals, Stop> {
     let primaries = primaries(server).await?;
+    for primary in &primaries {
+        await_replica(&primary.server.0).await?;
+    }
     let snapshot = match &primaries[..] {
         [only] if only.slots.is_empty() => allowed(download(only).await)?,
         _ => Err("it is a Redis Cluster".to_owned()),

@@ -5,6 +5,7 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use types::ColdSort;
 
 use super::cluster::SlotOwner;
@@ -46,9 +47,10 @@ pub(super) async fn primaries(seed: &Server) -> io::Result<Vec<Primary>> {
     Ok(found)
 }
 
-/// Fails if another primary has got slots, since that one has not been followed.
+/// Fails if another primary has got slots or is getting one, since that one has not been followed.
 pub(super) async fn check_slots_stayed(known: &[Primary]) -> io::Result<()> {
     if !known[0].slots.is_empty() {
+        try_join_all(known.iter().map(Primary::connect)).await?;
         let current = primaries(&known[0].server).await?;
         if !current.iter().map(|it| &it.slots).eq(known.iter().map(|it| &it.slots)) {
             return Err(io::Error::other("its slots have moved"));
@@ -90,8 +92,14 @@ impl Primary {
     /// A connection for reading its data. One name may stand for all nodes of a cluster, so this checks which has answered.
     pub(super) async fn connect(&self) -> io::Result<Connection> {
         let mut connection = self.server.connect().await?;
+        self.check_slots(&mut connection).await?;
+        Ok(connection)
+    }
+
+    /// Fails unless the node on this connection has exactly these slots, and moves none.
+    pub(super) async fn check_slots(&self, connection: &mut Connection) -> io::Result<()> {
         if !self.slots.is_empty() {
-            let owners = slot_owners(&mut connection, &self.server).await?;
+            let owners = slot_owners(connection, &self.server).await?;
             if !owners.iter().any(|owner| owner.is_asked && owner.slots == self.ranges) {
                 let server = &self.server.0;
                 return Err(io::Error::other(format!(
@@ -99,7 +107,7 @@ impl Primary {
                 )));
             }
         }
-        Ok(connection)
+        Ok(())
     }
 
     pub(super) async fn status(&self) -> io::Result<Status> {
@@ -109,9 +117,7 @@ impl Primary {
     /// Fails if clients may be writing to another server. Sentinel tells the old primary of a failover only seconds later, so
     /// this asks the replicas that have left.
     pub(super) async fn check_not_replaced(&self, now: &Status) -> io::Result<()> {
-        if now.is_cut_off {
-            return Err(unsupported("it is a replica that has lost its primary"));
-        }
+        now.check_linked()?;
         for address in self.replicas.difference(&now.replicas) {
             let mut replica = self.clone();
             (replica.server.0.host, replica.server.0.port) = address.clone();

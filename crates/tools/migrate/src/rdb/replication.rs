@@ -23,7 +23,7 @@ const ACK_INTERVAL: Duration = Duration::from_secs(1);
 const LAST_READ_MAX: Duration = Duration::from_secs(2);
 
 /// Redis' own `repl-timeout`. A primary pings every ten seconds.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// A longer command does not fit into a request together with a batch of others.
 const COMMAND_BYTES_MAX: usize = redis_machine::limits::COMMAND_BYTES_MAX - (2 << 20);
@@ -64,8 +64,12 @@ impl Primary {
         let mut connection = self.server.connect().await?;
         let tried = match connection.info("server").await?.is_at_least(&[7]) {
             true => connection.probe(&[b"PSYNC", b"?", b"probe"], "integer").await,
-            // It would answer a wrong offset with a snapshot. It counts arguments before it checks rights, so only `REPLCONF` shows those.
-            false => connection.probe(&[b"PSYNC"], "number of arguments").await,
+            // It would answer a wrong offset with a snapshot. A transaction checks the right to a command, and this one is never run.
+            false => match allowed(connection.call(&[b"MULTI"]).await)? {
+                Ok(_) => connection.probe(&[b"PSYNC", b"?", b"-1"], "inside a transaction").await,
+                // It counts arguments before it checks rights, so only `REPLCONF` shows those.
+                Err(_) => connection.probe(&[b"PSYNC"], "number of arguments").await,
+            },
         };
         if let Err(why) = allowed(tried)? {
             return Ok(Some(why));

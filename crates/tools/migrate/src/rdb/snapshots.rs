@@ -1,6 +1,6 @@
 //! Attaches to a source's primaries: resumes their streams, or replaces the copy by their snapshots.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::try_join_all;
 use redis_machine::RdbFile;
@@ -48,7 +48,7 @@ pub(super) async fn attach(
     }
     if !may_erase && !all_continue(&lineages, &progress.lineages) {
         let copy = export::whole(target).await?;
-        dumps = off_thread(move || only_in_copy(&copy, &dumps).map_or(Ok(dumps), Err))
+        dumps = off_thread(move || first_difference(&copy, &dumps).map_or(Ok(dumps), Err))
             .await
             .map_err(|what| would_erase(&what))?;
     }
@@ -89,8 +89,8 @@ impl Attached {
     }
 }
 
-/// Names something of the copy that the snapshots do not have.
-fn only_in_copy(copy: &RdbFile, snapshots: &[Dump]) -> Option<String> {
+/// Names something that is not the same in the copy and the snapshots.
+fn first_difference(copy: &RdbFile, snapshots: &[Dump]) -> Option<String> {
     let files = Vec::from_iter(snapshots.iter().map(|Dump(file)| file));
     let held = BTreeMap::from_iter(copy.keys.iter().map(|key| ((key.db, &key.name[..]), key)));
     for (file, result) in files.iter().zip(copy.compare(&files, local_ms(), &|_| false)) {
@@ -100,19 +100,17 @@ fn only_in_copy(copy: &RdbFile, snapshots: &[Dump]) -> Option<String> {
             .stale
             .iter()
             .filter(|key| file.parts(key, 1).next().is_some_and(|it| it.bytes[0] == RDB_STRING));
-        let shortened = result.times.iter().filter(|it| {
+        let retimed = result.times.iter().filter(|it| {
             let ours = held[&(it.db, &it.key[..])].expires_ms.unwrap_or(i64::MAX);
-            it.expires_ms.is_some_and(|theirs| theirs.saturating_add_unsigned(TOLERANCE_MS) < ours)
+            it.expires_ms.unwrap_or(i64::MAX).abs_diff(ours) > TOLERANCE_MS
         });
         let mut lost = differing
             .chain(counters.map(|it| (it.db, &it.name[..])))
-            .chain(shortened.map(|it| (it.db, &it.key[..])));
-        if let Some((db, name)) = lost.find(|key| held.contains_key(key)) {
+            .chain(retimed.map(|it| (it.db, &it.key[..])));
+        if let Some((db, name)) = lost.next() {
             return Some(describe_key(db, name));
         }
     }
-    copy.libraries
-        .iter()
-        .any(|code| !files[0].libraries.contains(code))
+    (BTreeSet::from_iter(&copy.libraries) != BTreeSet::from_iter(&files[0].libraries))
         .then(|| "a function library".to_owned())
 }

@@ -18,6 +18,8 @@ pub enum WayIn {
     Unfenced(String),
     /// By `SCAN` and `DUMP`.
     Scan(String),
+    /// The same, but without `--follow`.
+    Once(String),
     /// Only from exported files.
     Files(String),
 }
@@ -38,6 +40,9 @@ impl WayIn {
                     if let Some(other) = scan::refusal(primary).await? {
                         return Ok(WayIn::Files(format!("{why}, and {other}")));
                     }
+                }
+                if primaries[0].connect().await?.info("default").await?.is_replica() {
+                    return Ok(WayIn::Once(format!("it is a replica, and {why}")));
                 }
                 return Ok(WayIn::Scan(why));
             }

@@ -41,6 +41,11 @@ impl Activity {
         self.calls.is_some() || self.changes.is_some()
     }
 
+    /// The calls of the commands that change whole databases.
+    pub(super) fn flushes(&self) -> [Option<&String>; 3] {
+        ["FLUSHALL", "FLUSHDB", "SWAPDB"].map(|name| self.calls.as_ref()?.get(name))
+    }
+
     /// What clients have written, unless a counter proves that they have not, or none is known.
     pub(super) fn writes_since(&self, before: &Activity) -> Option<String> {
         if self.changes.is_some() && self.changes == before.changes {

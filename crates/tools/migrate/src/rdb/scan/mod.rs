@@ -35,6 +35,7 @@ use super::follow::LAG_INTERVAL;
 use super::lineage::all_continue;
 use super::primary::Primary;
 use super::{Target, warn_of_incomplete_import};
+use activity::Activity;
 use notifications::Notifications;
 use pass::{Mode, Tally};
 use reader::Reader;
@@ -50,6 +51,8 @@ pub(super) struct Scanner<'a> {
     /// One for each primary.
     readers: Vec<Reader>,
     notifications: Notifications,
+    /// Of each primary, from when the last [`copy`](Scanner::copy) began.
+    before_copy: Vec<Activity>,
 }
 
 pub(super) fn announce(why: &str) {
@@ -58,13 +61,14 @@ pub(super) fn announce(why: &str) {
 
 /// Copies every key into an empty keyspace, which is left read-only.
 pub(super) async fn copy_once(target: &Target, primaries: Vec<Primary>) -> Result<(), Stop> {
-    let mut scanner = Scanner::open(target, primaries, false).await?;
-    let before = scanner.activities().await?;
+    let mut scanner = Scanner::open(target, primaries).await?;
+    scanner.take_over(false).await?;
     scanner.copy().await.inspect_err(warn_of_incomplete_import)?;
     scanner.check_primaries().await.inspect_err(warn_of_incomplete_import)?;
+    let before = std::mem::take(&mut scanner.before_copy);
     let doubt = match scanner.writes_since(&before).await.inspect_err(warn_of_incomplete_import)? {
         Some(writes) => writes,
-        None if before.iter().all(activity::Activity::is_known) => return Ok(()),
+        None if before.iter().all(Activity::is_known) => return Ok(()),
         None => "the source does not show whether clients wrote meanwhile".to_owned(),
     };
     output::warning(format_args!(
@@ -74,21 +78,30 @@ pub(super) async fn copy_once(target: &Target, primaries: Vec<Primary>) -> Resul
 }
 
 impl<'a> Scanner<'a> {
-    /// Makes the keyspace follow. Unless `may_erase`, fails if the source may have lost what the copy has.
-    pub(super) async fn open(
-        target: &'a Target,
-        primaries: Vec<Primary>,
-        may_erase: bool,
-    ) -> Result<Scanner<'a>, Stop> {
+    /// Connects to both sides, and changes nothing.
+    pub(super) async fn open(target: &'a Target, primaries: Vec<Primary>) -> Result<Scanner<'a>, Stop> {
         let readers = try_join_all(primaries.into_iter().map(Reader::open)).await?;
-        let lineages = Vec::from_iter(readers.iter().map(|reader| reader.lineage.clone()));
         let writer = Writer::open(target).await?;
-        let mut scanner = Scanner { target, writer, readers, notifications: Notifications::default() };
-        if !may_erase && !all_continue(&lineages, scanner.writer.lineages()) {
-            scanner.check_source_has_the_copy().await?;
+        Ok(Scanner {
+            target,
+            writer,
+            readers,
+            notifications: Notifications::default(),
+            before_copy: Vec::new(),
+        })
+    }
+
+    /// Makes the keyspace follow. Unless `may_erase`, fails if the source may have lost writes that the copy has.
+    pub(super) async fn take_over(&mut self, may_erase: bool) -> Result<(), Stop> {
+        let lineages = Vec::from_iter(self.readers.iter().map(|reader| reader.lineage.clone()));
+        if !may_erase && !all_continue(&lineages, self.writer.lineages()) {
+            let libraries = self.check_source_has_the_copy().await?;
+            // An unfinished copy lacks keys that nobody has deleted, and cannot be promoted.
+            if self.writer.has_copied() {
+                self.check_copy_has_the_source(&libraries).await?;
+            }
         }
-        scanner.writer.take_over(lineages).await?;
-        Ok(scanner)
+        Ok(self.writer.take_over(lineages).await?)
     }
 
     /// It must precede the copy, so that no write falls between the two.
@@ -108,6 +121,7 @@ impl<'a> Scanner<'a> {
     /// Brings every key up to date.
     pub(super) async fn copy(&mut self) -> Result<(), Stop> {
         let mode = if self.writer.is_new { Mode::Copy } else { Mode::Repair };
+        self.before_copy = self.activities().await?;
         self.pass(mode).await?;
         Ok(self.writer.mark_copied().await?)
     }
@@ -121,12 +135,17 @@ impl<'a> Scanner<'a> {
             let lag = self.copy_changed(Mode::Copy).await?.read;
             // The source is left alone for as long as the round took.
             tokio::time::sleep(started.elapsed().min(LAG_INTERVAL)).await;
-            if self.notifications.take_overflow() {
-                eprintln!("the source was flushed, or too many keys have changed to track them");
+            let is_due = Instant::now() >= report_at;
+            if self.notifications.take_overflow() || (is_due && self.was_flushed().await?) {
+                eprintln!(
+                    "the source was flushed, its databases were swapped, or too many keys have changed to track them"
+                );
                 self.copy().await?;
-            } else if Instant::now() >= report_at {
+            } else if is_due {
                 report_at = Instant::now() + LAG_INTERVAL;
-                try_join_all(self.readers.iter_mut().map(Reader::refresh)).await?;
+                for reader in &mut self.readers {
+                    reader.primary.check_slots(&mut reader.connection).await?;
+                }
                 room.report(self.target).await;
                 if shown_lag.replace(lag) != Some(lag) {
                     eprintln!("lag {lag} keys");
@@ -134,6 +153,12 @@ impl<'a> Scanner<'a> {
             }
         }
         Ok(())
+    }
+
+    /// No keyspace notification tells of a flush, and no notification at all of `SWAPDB`.
+    async fn was_flushed(&mut self) -> Result<bool, Stop> {
+        let activities = self.activities().await?;
+        Ok(activities.iter().zip(&self.before_copy).any(|(now, before)| now.flushes() != before.flushes()))
     }
 
     /// A notification may not name the database, so each name is read in all that have had keys.

@@ -106,8 +106,9 @@ impl Scanner<'_> {
         Ok(())
     }
 
-    /// Fails if the copy has anything that the source has not. It changes nothing.
-    pub(super) async fn check_source_has_the_copy(&mut self) -> Result<(), Stop> {
+    /// Fails if the copy has anything that the source has not. It changes nothing, and returns the copy's libraries.
+    pub(super) async fn check_source_has_the_copy(&mut self) -> Result<BTreeSet<Bytes>, Stop> {
+        let mut copied_libraries = BTreeSet::new();
         let libraries = self.readers[0].libraries().await?;
         let (mut export, mut meter) =
             (Export::start(self.target).await?, self.meter("keys checked for lost writes"));
@@ -131,9 +132,43 @@ impl Scanner<'_> {
                     }
                 }
             }
+            copied_libraries.extend(piece.libraries.iter().cloned());
             meter.add(piece.keys.len());
         }
+        Ok(copied_libraries)
+    }
+
+    /// Fails if the source has anything that the copy has not, which may be a deletion that it has lost. It changes nothing.
+    pub(super) async fn check_copy_has_the_source(
+        &mut self,
+        libraries: &BTreeSet<Bytes>,
+    ) -> Result<(), Stop> {
+        if self.readers[0].libraries().await?.is_ok_and(|theirs| theirs != *libraries) {
+            return Err(would_erase("a function library").into());
+        }
+        let mut meter = self.meter("keys checked for lost deletions");
+        for index in 0..self.readers.len() {
+            for db in self.readers[index].databases.clone().into_keys() {
+                let mut next = Some("0".to_owned());
+                while let Some(cursor) = next {
+                    try_join_all(self.readers.iter_mut().map(Reader::refresh)).await?;
+                    let keys;
+                    (keys, next) = self.readers[index].scan(db, &cursor).await?;
+                    self.check_same(index, &keys).await?;
+                    meter.add(keys.len());
+                }
+            }
+        }
         Ok(())
+    }
+
+    async fn check_same(&mut self, index: usize, keys: &[DbKey]) -> Result<(), Stop> {
+        let mut tally = Tally::default();
+        for batch in self.readers[index].batches(keys).await? {
+            let values = self.readers[index].dump(batch).await?;
+            self.unequal(index, batch.to_vec(), values, &mut tally).await?;
+        }
+        tally.example.map_or(Ok(()), |key| Err(would_erase(&key).into()))
     }
 
     /// Does what cannot wait for the end of a pass. Returns when that is due again, which leaves the pass at least half of the time.

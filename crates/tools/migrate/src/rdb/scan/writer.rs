@@ -41,6 +41,10 @@ impl<'a> Writer<'a> {
         &self.progress.lineages
     }
 
+    pub(super) fn has_copied(&self) -> bool {
+        self.progress.has_copied
+    }
+
     /// Records the primaries that the copy now stands for.
     pub(super) async fn take_over(&mut self, lineages: Vec<Lineage>) -> Result<(), Failure> {
         if self.is_new {
