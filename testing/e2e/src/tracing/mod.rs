@@ -69,7 +69,10 @@ fn one_trace(stage: &Stage) -> anyhow::Result<()> {
 /// Both go to a member that does not lead, so the context has to reach the leader. It is lost to a saga if that takes too long.
 fn branches(stage: &Stage) -> anyhow::Result<()> {
     let follower = || anyhow::Ok((stage.cluster.leader_of("system")? + 1) % stage.cluster.nodes.len());
-    let operations = json!({ "operations": [{ "keyspace": "default", "put": "orders/2", "value": "desk" }] });
+    // A single branch would commit in one phase.
+    stage.althing(&["keyspace", "create", "stock"])?;
+    let put = |keyspace: &str| json!({ "keyspace": keyspace, "put": "orders/2", "value": "desk" });
+    let operations = json!({ "operations": [put("default"), put("stock")] });
     eventually(|| {
         let (id, status) = stage.post_traced(follower()?, "/althing/v1/transactions", &operations)?;
         ensure!(status == 200, "the transaction was answered with {status}");

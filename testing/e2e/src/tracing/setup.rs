@@ -81,13 +81,18 @@ impl Stage {
         Ok((id, response.status))
     }
 
-    /// The output of `althing trace`.
-    pub fn trace(&self, arguments: &[&str]) -> anyhow::Result<String> {
+    /// The output of a command.
+    pub fn althing(&self, arguments: &[&str]) -> anyhow::Result<String> {
         tools::run(
             Command::new(self.cluster.program())
-                .args(["--endpoints", &self.cluster.endpoints(), "trace"])
+                .args(["--endpoints", &self.cluster.endpoints()])
                 .args(arguments),
         )
+    }
+
+    /// The output of `althing trace`.
+    pub fn trace(&self, arguments: &[&str]) -> anyhow::Result<String> {
+        self.althing(&[&["trace"], arguments].concat())
     }
 
     /// The same with `--json`.
