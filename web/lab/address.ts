@@ -85,7 +85,12 @@ export function encode(entries: [string, string][]): string {
 
 /** What a source simulates; nothing for a file. */
 export function simulationOf(source: Source): Simulation | undefined {
-  return source.kind === "guide" ? source.guide : source.kind === "simulation" ? source : undefined;
+  if (source.kind !== "guide") {
+    return source.kind === "simulation" ? source : undefined;
+  }
+  const { flags, faults, versus, steps } = source.guide;
+  const own = steps[source.step]?.faults;
+  return { flags: { ...flags, faults: (own ?? faults).join(";") }, versus: own ? undefined : versus };
 }
 
 export function viewOfStep(guide: Guide, step: number): View {

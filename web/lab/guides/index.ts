@@ -1,17 +1,13 @@
-// The guides, in the order in which to read them. The tests in tests/lab check every text against its run: change both together.
+// The guides, in the order in which to read them. `althing demo` prints the same files.
+// The tests in tests/lab check every text against its run: change both together.
 
-import { BYZANTINE, DOUBLE_SPEND } from "./attacks";
-import { ELECTION, PARTITION, PAXOS, VIEWSTAMPED, WRITE, ZAB } from "./consensus";
-import { AVAILABILITY, CAP, GOSSIP, VECTORS } from "./leaderless";
-import { FENCE, HASH_RING, LOCKS } from "./services";
-import { BLOCKING, SAGA, SPLITTING } from "./transactions";
+import attacks from "../../../crates/cli/lab/guides/attacks.json";
+import consensus from "../../../crates/cli/lab/guides/consensus.json";
+import leaderless from "../../../crates/cli/lab/guides/leaderless.json";
+import services from "../../../crates/cli/lab/guides/services.json";
+import transactions from "../../../crates/cli/lab/guides/transactions.json";
+import type { Guide } from "./guide";
 
 export type { Guide } from "./guide";
 
-export const GUIDES = [
-  ...[WRITE, ELECTION, PARTITION, PAXOS, ZAB, VIEWSTAMPED],
-  ...[CAP, AVAILABILITY, VECTORS, GOSSIP],
-  ...[FENCE, LOCKS, HASH_RING],
-  ...[BLOCKING, SPLITTING, SAGA],
-  ...[BYZANTINE, DOUBLE_SPEND],
-];
+export const GUIDES = [consensus, leaderless, services, transactions, attacks].flat() as Guide[];

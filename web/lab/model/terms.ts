@@ -1,5 +1,7 @@
 // Each protocol's own words. Traces use Raft's for roles, and those of the shared replication layer for its messages.
 
+import terms from "../../../crates/cli/lab/guides/terms.json";
+
 interface Role {
   name: string;
   /** What a node does when it takes the role, if "becomes NAME" would not say it. */
@@ -8,6 +10,8 @@ interface Role {
 
 interface Terms {
   epoch?: string;
+  /** How far a trace's epochs are ahead of the protocol's own numbers. */
+  epochOffset?: number;
   committed?: string;
   roles?: Record<string, Role>;
   messages?: Record<string, string>;
@@ -16,64 +20,13 @@ interface Terms {
   timers?: Record<string, string>;
 }
 
-const RAFT: Terms = { epoch: "term", roles: { precandidate: { name: "precandidate", action: "has no leader and asks for support" } } };
-
-const ROLES_IN_VIEWS: Record<string, Role> = {
-  leader: { name: "primary" },
-  follower: { name: "backup" },
-  precandidate: { name: "timed out", action: "hears no primary and asks for a view change" },
-  candidate: { name: "view change", action: "takes part in the view change" },
-};
-
-const ZAB: Terms = {
-  roles: {
-    precandidate: { name: "looking", action: "starts looking for a leader" },
-    candidate: { name: "discovering", action: "is elected, and begins discovery" },
-  },
-  messages: { Vote: "Notification", Append: "Proposal", Appended: "Ack", Rejected: "Nack", Forward: "Request", Chunk: "Snap", ChunkAck: "SnapAck" },
-  synchronising: "NewLeader",
-};
-
-const TERMS = new Map<string, Terms>([
-  ["raft", RAFT],
-  ["redis", RAFT],
-  ["locks", RAFT],
-  ["zab", ZAB],
-  ["zookeeper", ZAB],
-  [
-    "multipaxos",
-    {
-      epoch: "ballot",
-      committed: "chosen",
-      roles: {
-        leader: { name: "proposer" },
-        follower: { name: "acceptor" },
-        precandidate: { name: "canvassing", action: "hears no proposer and asks for support" },
-        candidate: { name: "preparing", action: "begins phase 1" },
-      },
-      messages: { Append: "Accept", Appended: "Accepted", Rejected: "Nack", Commit: "Chosen" },
-    },
-  ],
-  [
-    "vsr",
-    {
-      epoch: "view",
-      roles: ROLES_IN_VIEWS,
-      messages: { Append: "Prepare", Appended: "PrepareOk", Rejected: "Nack", Forward: "Request" },
-      synchronising: "StartView",
-      timers: { election: "view change" },
-    },
-  ],
-  ["pbft", { epoch: "view", roles: ROLES_IN_VIEWS }],
-]);
+const TERMS = new Map<string, Terms>(Object.entries({ ...terms, redis: terms.raft, locks: terms.raft, zookeeper: terms.zab }));
 
 /** Such as `term 2`. Empty if there is no epoch. */
 export function epochText(protocol: string, epoch: string): string {
-  // PBFT's messages count views from 0, and its epochs from 1.
-  if (protocol === "pbft" && Number(epoch) > 0) {
-    return `view ${Number(epoch) - 1}`;
-  }
-  return epoch === "" || epoch === "0" ? "" : `${TERMS.get(protocol)?.epoch ?? "epoch"} ${epoch}`;
+  const { epoch: word = "epoch", epochOffset } = TERMS.get(protocol) ?? {};
+  const number = epochOffset && Number(epoch) > 0 ? Number(epoch) - epochOffset : epoch;
+  return epoch === "" || epoch === "0" ? "" : `${word} ${number}`;
 }
 
 export function committedWord(protocol: string): string {

@@ -9,7 +9,7 @@ interface Props {
 }
 
 export function GuideCard({ guide, step, onGo }: Props) {
-  const { title, text } = guide.steps[step] ?? {};
+  const { title, text, hint } = guide.steps[step] ?? {};
   const isLast = step === guide.steps.length - 1;
   const following = GUIDES[GUIDES.indexOf(guide) + 1];
   return (
@@ -21,7 +21,7 @@ export function GuideCard({ guide, step, onGo }: Props) {
           </span>
           {title}
         </h2>
-        <p>{text}</p>
+        <p>{hint ? `${text} ${hint}` : text}</p>
       </div>
       <div class="buttons">
         <button type="button" disabled={step === 0} onClick={() => onGo(guide, step - 1)}>

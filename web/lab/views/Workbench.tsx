@@ -41,9 +41,9 @@ export function Workbench({ initial, protocols }: { initial: Address; protocols:
     setSource(next);
   };
   const goToStep = (guide: Guide, step: number) => {
-    const isSameGuide = source.kind === "guide" && source.guide === guide;
+    const isSameRun = source.kind === "guide" && source.guide === guide && guide.steps[source.step]?.faults === guide.steps[step]?.faults;
     open({ kind: "guide", guide, step });
-    (isSameGuide ? player.playTo : player.show)(viewOfStep(guide, step));
+    (isSameRun ? player.playTo : player.show)(viewOfStep(guide, step));
   };
   const openFile = (file: File) => {
     open({ kind: "file", file });

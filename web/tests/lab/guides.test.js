@@ -13,6 +13,9 @@ function assertSameLogs(rows, names) {
   others.forEach((row) => assert.deepEqual(row, first));
 }
 
+const milkIsWritten = ({ chips }) => assert.match(chips.join(), /^n\d: put cart=milk → ok$/);
+const allCommit = ({ ring }) => assertNodes(ring, "n1 n2 n3 n4", /T0 committed$/);
+
 guide("election", [
   ({ ring, past, chips }) => {
     assert.deepEqual(chips, ["n1: put cart=milk → ok"]);
@@ -52,6 +55,7 @@ guide("election", [
 ]);
 
 guide("partition", [
+  milkIsWritten,
   ({ ring, rows, past }) => {
     assertNodes(ring, "n1", /^leader · term 1/);
     assert.equal(past.since(3).list("n", { k: "deliver", p: "1" }), "2");
@@ -82,10 +86,12 @@ const content = (cell) => cell.split(", ")[0];
 const millisecondsLeft = ({ timers }) => Number(/^election in (\d+) ms$/.exec(timers)[1]);
 
 guide("paxos", [
+  ({ past }) => assert.equal(past.list("n", { k: "send", y: "Promise", text: /accepted: \[\]/ }), "2,3"),
+  milkIsWritten,
   ({ ring, rows, drawn }) => {
     assertNodes(ring, "n1", /^proposer · ballot 1/);
     assertNodes(ring, "n2 n3", /^acceptor · ballot 1/);
-    assert.equal(statesOf(rows, "put cart=eggs"), "pending,missing,pending");
+    assert.equal(statesOf(rows, "put cart=eggs"), "chosen,missing,pending");
     assertDrawn(drawn, "Accept Accepted");
   },
   ({ rows, whole }) => {
@@ -98,8 +104,8 @@ guide("paxos", [
     assertNodes(ring, "n2", /^preparing · ballot 2/);
     assert.ok(past.has({ k: "send", n: "2", y: "Prepare", text: /ballot: e2.*first: #4/ }));
     assertDrawn(drawn, "Prepare");
+    assert.ok(past.has({ k: "send", n: "3", y: "Promise", text: /first: #4.*accepted: \[Record \{ epoch: e1/ }));
   },
-  ({ past }) => assert.ok(past.has({ k: "send", n: "3", y: "Promise", text: /first: #4.*accepted: \[Record \{ epoch: e1/ })),
   ({ ring, rows }) => {
     assert.match(ring.n2, /^proposer · ballot 2/);
     assert.deepEqual([rows.n2["slot 4"], rows.n3["slot 4"]], ["put cart=eggs, ballot 2, pending", "put cart=eggs, ballot 1, pending"]);
@@ -113,6 +119,7 @@ guide("paxos", [
 ]);
 
 guide("zab", [
+  milkIsWritten,
   ({ ring, rows, drawn }) => {
     assert.equal(ring.n3, "down");
     assert.equal(statesOf(rows, "put cart=eggs"), "committed,missing,committed");
@@ -145,6 +152,7 @@ guide("zab", [
 ]);
 
 guide("vsr", [
+  milkIsWritten,
   ({ ring, rows, drawn }) => {
     assert.match(ring.n1, /^primary · view 1/);
     assert.equal(statesOf(rows, "put cart=eggs"), "committed,missing,committed");
@@ -229,6 +237,8 @@ guide("availability", [
 ]);
 
 guide("blocking", [
+  allCommit,
+  ({ ring }) => assertNodes(ring, "n1 n2 n3", /T0 aborted$/),
   ({ ring, past, otherRing, otherPast }) => {
     for (const [nodes, events] of [[ring, past], [otherRing, otherPast]]) {
       assertNodes(nodes, "n1", /^coordinator.*, T0 prepared$/);
@@ -260,12 +270,11 @@ guide("blocking", [
 ]);
 
 guide("splitting", [
-  ({ past }) => {
+  allCommit,
+  ({ ring }) => assertNodes(ring, "n2 n3 n4", /T0 aborted$/),
+  ({ ring, past }) => {
     assert.equal(past.list("n", { k: "send", y: "Vote(Yes)" }), "1,2,3,4");
     assert.equal(past.list("p", { k: "send", n: "1", y: "PreCommit" }), "1,2,3,4");
-    assert.ok(!past.has({ k: "deliver", y: "PreCommit" }));
-  },
-  ({ ring, past }) => {
     assertNodes(ring, "n1 n2", /T0 pre-committed/);
     assertNodes(ring, "n3 n4", /T0 prepared/);
     assert.equal(past.list("p", { k: "drop", y: "PreCommit" }), "3,4");
@@ -297,6 +306,7 @@ function digestsOfSlot4(past, n, type) {
 }
 
 guide("byzantine", [
+  milkIsWritten,
   ({ ring, rows, past, whole }) => {
     assert.deepEqual([rows.n1a["slot 4"], rows.n1b["slot 4"]].map(content), ["put cart=eggs", "put cart=milk"]);
     assertNodes(ring, "n1a n1b", /^Byzantine, primary · view 0/);
@@ -331,6 +341,7 @@ guide("byzantine", [
 const blocks = (past, y) => past.all({ k: "x.block", y }).map(({ n, b }) => [n, b.height, b.holds].join(" ").trim());
 
 guide("double-spend", [
+  ({ ring }) => assertNodes(ring, "n1 n2 n3 n4", /height 2/),
   ({ ring, past }) => {
     assertNodes(ring, "n1", /^seller, height 2/);
     assertNodes(ring, "n4", /^double-spender/);

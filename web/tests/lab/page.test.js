@@ -304,7 +304,7 @@ test("a malformed or oversized address is explained", async (t) => {
 });
 
 test("the page fits a narrow screen, and follows the dark theme", async (t) => {
-  const page = await lab.open(t, "#guide=blocking&step=3", { viewport: NARROW, colorScheme: "dark" });
+  const page = await lab.open(t, "#guide=blocking&step=5", { viewport: NARROW, colorScheme: "dark" });
   await screenshot(page, "lab-narrow", { fullPage: true });
   assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
   const red = () => page.locator("canvas").first().evaluate((canvas) => canvas.getContext("2d").getImageData(1, 1, 1, 1).data[0]);

@@ -62,6 +62,15 @@ guide("cap", [
   },
 ]);
 
+const lastAnswers = (...answers) => ({ chips, otherChips }) => assert.deepEqual([chips.at(-1), otherChips.at(-1)], answers);
+
+guide("consistency", [
+  lastAnswers("n3: get cart → milk", "n3: get cart → milk"),
+  lastAnswers("n1: put cart=eggs → ok", "n1: put cart=eggs → ok"),
+  lastAnswers("n3: get cart → eggs", STALE_READ),
+  lastAnswers("n3: get cart → eggs", "n3: get cart → eggs"),
+]);
+
 const versions = (rows) => Object.values(rows).map((row) => `${row.cart} ${row["its version vector"]}`);
 const PATH_OF_CART = ["partition of cart", "branch of cart", "leaf of cart", "root"];
 
@@ -202,8 +211,12 @@ guide("ring", [
     assert.ok(policies["bounded-load"].Moved > 0 && spread(policies.maglev) > 0);
     assert.ok(spread(policies["bounded-load"]) < spread(policies.ring));
   },
+]);
+
+guide("balancing", [
+  ({ policies }) => assert.deepEqual(shares(policies["round-robin"]), [15, 15, 15, 15]),
+  ({ policies }) => assert.deepEqual([policies.ring.Moved, policies["round-robin"].n2], [0, 15]),
   ({ policies, verdicts }) => {
-    assert.deepEqual([policies.ring.Moved, policies["round-robin"].n2], [0, 15]);
     const fastest = Object.keys(policies).toSorted((one, other) => policies[one]["Mean time"] - policies[other]["Mean time"]);
     assert.deepEqual(fastest.slice(0, 3).sort(), ["bounded-load", "least-connections", "p2c"]);
     fastest.slice(0, 3).forEach((name) => assert.ok(policies[name].n2 < 8, name));

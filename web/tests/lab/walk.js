@@ -5,7 +5,7 @@ import path from "node:path";
 import { test } from "node:test";
 import { build } from "esbuild";
 import { LAPTOP, screenshot } from "../support/browser.js";
-import { button, chips, clock, drawnText, nodes, table, useLab } from "./support.js";
+import { button, chips, clock, drawnText, loaded, nodes, table, useLab } from "./support.js";
 
 export const SECOND = 1e9;
 
@@ -60,14 +60,18 @@ function guide(lab, name, checks) {
     const page = await lab.open(t, `#guide=${name}`, { reducedMotion: "reduce", viewport: LAPTOP });
     const { steps, flags } = GUIDES.find((guide) => guide.name === name);
     assert.equal(checks.length, steps.length);
-    const isDouble = (await page.locator(".pane").count()) === 2;
-    const events = await lab.events(page);
-    const otherEvents = isDouble ? await lab.events(page, 1) : [];
+    let events, otherEvents;
     for (const [index, check] of checks.entries()) {
       if (index > 0) {
         await button(page, "Next").click();
       }
       await page.getByText(`${index + 1}/${checks.length}`, { exact: true }).waitFor();
+      await loaded(page);
+      const isDouble = (await page.locator(".pane").count()) === 2;
+      if (index === 0 || steps[index].faults !== steps[index - 1].faults) {
+        events = await lab.events(page);
+        otherEvents = isDouble ? await lab.events(page, 1) : [];
+      }
       await screenshot(page, `lab-${name}-${index + 1}`);
       const now = await clock(page);
       const shown = {

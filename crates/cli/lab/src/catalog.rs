@@ -39,6 +39,10 @@ pub fn flags() -> impl Iterator<Item = &'static str> {
     COMMON.into_iter().chain(OF_CONSENSUS).chain(OF_PROOF_OF_WORK)
 }
 
+pub fn takes(protocol: Protocol, flag: &str) -> bool {
+    COMMON.contains(&flag) || entry(protocol).flags.contains(&flag)
+}
+
 pub fn is_switch(flag: &str) -> bool {
     SWITCHES.contains(&flag)
 }

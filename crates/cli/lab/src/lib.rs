@@ -1,4 +1,4 @@
-//! `althing lab`: a page on loopback that runs the simulator and plays its traces.
+//! `althing lab` and `althing demo`: the simulator's runs and their guides, on a page on loopback or in the terminal.
 //!
 //! ```text
 //!   page ──address──▶ guard ──▶ routes ──▶ address ──▶ simulator: `althing sim … --trace` in a child process
@@ -7,11 +7,13 @@
 //! ```
 //!
 //! The server keeps no state between requests: a run is a function of its address. The page's source is in `web/lab`, and
-//! its bundle in `assets`.
+//! its bundle in `assets`. The page and `demo` both read the files in `guides`.
 
 mod address;
 mod catalog;
+mod demo;
 mod guard;
+mod guide;
 mod routes;
 mod simulator;
 mod trace_file;
@@ -33,6 +35,10 @@ use tokio::net::{TcpListener, TcpStream};
 use routes::Lab;
 use simulator::Simulator;
 
+pub use demo::show;
+pub use guide::Guide;
+
+const PORT: u16 = 2370;
 /// The pause after a failed `accept`, which usually means that file descriptors have run out.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
@@ -43,7 +49,7 @@ pub struct LabArgs {
     #[arg(value_name = "FILE")]
     trace: Option<PathBuf>,
     /// The port on 127.0.0.1; 0 picks a free one
-    #[arg(long, value_name = "PORT", default_value_t = 2370)]
+    #[arg(long, value_name = "PORT", default_value_t = PORT)]
     port: u16,
 }
 

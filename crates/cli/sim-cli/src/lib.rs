@@ -30,6 +30,7 @@ pub mod show;
 mod shrink;
 mod subject;
 mod sweep;
+pub mod traced;
 
 use std::num::NonZero;
 use std::ops::RangeInclusive;

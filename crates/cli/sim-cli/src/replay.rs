@@ -53,28 +53,37 @@ pub fn record<R>(header: &Header, path: &Path, run: impl FnOnce(Recorder) -> R) 
             .next("use --trace with a writable file")
     };
     let file = File::create(path).map_err(failed)?;
-    let mut sink = Sink(Arc::new(Mutex::new(BufWriter::new(file))));
-    let report = run(Recorder::lines(header, sink.clone()).map_err(failed)?);
-    sink.flush().map_err(failed)?;
+    let (report, _) = record_to(header, BufWriter::new(file), run).map_err(failed)?;
     Ok(report)
 }
 
-/// A file that is still ours when the recorder, which the run takes, is gone: what could not be written is told.
-#[derive(Clone)]
-struct Sink(Arc<Mutex<BufWriter<File>>>);
+/// Calls `run` with a recorder that writes to `writer`, and flushes it.
+pub fn record_to<W: Write + Send + 'static, R>(
+    header: &Header,
+    writer: W,
+    run: impl FnOnce(Recorder) -> R,
+) -> io::Result<(R, Sink<W>)> {
+    let mut sink = Sink(Arc::new(Mutex::new(writer)));
+    let report = run(Recorder::lines(header, Sink(Arc::clone(&sink.0)))?);
+    sink.flush()?;
+    Ok((report, sink))
+}
 
-impl Sink {
-    fn file(&self) -> MutexGuard<'_, BufWriter<File>> {
+/// A writer that can still be flushed and read after the run has consumed its recorder.
+pub struct Sink<W>(Arc<Mutex<W>>);
+
+impl<W> Sink<W> {
+    pub fn writer(&self) -> MutexGuard<'_, W> {
         lock(&self.0)
     }
 }
 
-impl Write for Sink {
+impl<W: Write> Write for Sink<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.file().write(bytes)
+        self.writer().write(bytes)
     }
     fn flush(&mut self) -> io::Result<()> {
-        self.file().flush()
+        self.writer().flush()
     }
 }
 

@@ -5,6 +5,7 @@ mod admin;
 mod alerts;
 mod check;
 mod commands;
+mod demo;
 mod detect;
 mod dev;
 mod development_build;
