@@ -42,7 +42,7 @@ test("what an empty page says to type fills it", async () => {
   await see(page, "No recent transactions");
   await screenshot(page, "empty-transactions");
   await runSuggestion();
-  await see(page.getByRole("list", { name: "Events" }), "keyspace default prepared");
+  await see(page.getByRole("list", { name: "Events" }), "keyspace default committed");
 });
 
 test("sagas and Consul's keys can be browsed", async () => {
