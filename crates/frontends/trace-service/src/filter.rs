@@ -111,7 +111,9 @@ fn contains(name: &str, text: &str) -> bool {
         || name.as_bytes().windows(text.len()).any(|part| part.eq_ignore_ascii_case(text.as_bytes()))
 }
 
+/// As in Jaeger, a failed span has `error=true`.
 fn has(span: &SpanRecord, key: &str, value: &str) -> bool {
     let resource = span.detail.iter().flat_map(|detail| &detail.resource);
-    span.attributes.iter().chain(resource).any(|found| found.0 == key && found.1 == value)
+    (span.error.is_some() && (key, value) == ("error", "true"))
+        || span.attributes.iter().chain(resource).any(|found| found.0 == key && found.1 == value)
 }

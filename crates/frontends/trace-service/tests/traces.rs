@@ -57,6 +57,7 @@ async fn spans_sent_as_json_come_back_as_a_waterfall() {
         ("?attribute=tries=3&attribute=mixed%3D%5B0.5,+true%5D", 1),
         ("?attribute=tries=3&attribute=tries=4", 0),
         ("?attribute=tries=4&attribute=tries=3", 0),
+        ("?attribute=error=true", 1),
         ("?id=4BF9", 1),
         ("?id=bf9", 0),
         ("?from_ms=1700000000050&to_ms=1700000000060", 1),

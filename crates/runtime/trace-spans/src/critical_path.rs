@@ -7,6 +7,9 @@ use std::cmp::Reverse;
 
 use types::ColdSort;
 
+/// A child still comes before a sibling if one part in this many of it overlaps the sibling. With more, they ran side by side.
+const OVERLAP_ONE_IN: u64 = 10;
+
 /// A span of the tree.
 pub(crate) struct Node {
     pub(crate) start: u64,
@@ -30,7 +33,8 @@ pub(crate) fn critical_path(nodes: &[Node], root: usize) -> Vec<Piece> {
     while let Some(span) = to_walk.pop() {
         let mut cursor = span.end;
         for child in clipped_children(nodes, span) {
-            if child.end <= cursor {
+            if child.end.saturating_sub(cursor) <= (child.end - child.start) / OVERLAP_ONE_IN {
+                let child = Piece { end: child.end.min(cursor), ..child };
                 path.push(Piece { start: child.end, end: cursor, ..span });
                 to_walk.push(child);
                 cursor = child.start;

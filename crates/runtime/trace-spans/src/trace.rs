@@ -204,6 +204,12 @@ mod tests {
     }
 
     #[test]
+    fn a_slight_overlap_does_not_take_a_child_off_the_path() {
+        let trace = trace(&[(1, 0, 0, 100), (2, 1, 0, 91), (3, 1, 90, 100)]);
+        assert_eq!(rows(&trace), [("1", 0, 0), ("2", 1, 90), ("3", 1, 10)]);
+    }
+
+    #[test]
     fn a_span_that_is_sent_again_has_its_latest_state_in_either_order() {
         for spans in [[(1, 0, 10, 10), (1, 0, 10, 50)], [(1, 0, 10, 50), (1, 0, 10, 10)]] {
             assert_eq!(rows(&trace(&spans)), [("1", 0, 40)]);

@@ -154,6 +154,9 @@ async fn list(client: &Client, args: &Filter) -> Outcome {
     } else {
         output::line(table(&list.traces))?;
     }
+    if list.traces.len() as u64 == args.limit {
+        eprintln!("these are the newest {}, and more may match: use --limit or --until", args.limit);
+    }
     match list.reach {
         // Not on standard output, where scripts expect only the table.
         Some(reach) => eprintln!("{}", describe_reach(reach, is_search && args.reason.is_none())),

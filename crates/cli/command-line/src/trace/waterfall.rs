@@ -83,6 +83,8 @@ impl Waterfall<'_> {
             let (took, bar) = (duration(span.duration_us), self.bar(span, bar_width));
             writeln!(f, "{label}  {member}  {took:>9}  {critical:>9}  {bar}")?;
             if let Some(error) = &span.error {
+                // The API says this of a span that failed without a message.
+                let error = if error == "error" { "no message" } else { error.as_str() };
                 writeln!(
                     f,
                     "{}  {}",
@@ -144,6 +146,10 @@ impl Waterfall<'_> {
             if let Some(member) = &span.member {
                 write!(f, " on {}", escape::controls(member))?;
             }
+        }
+        let (path, whole) = (duration(total_us as u64), duration(self.trace.summary.duration_us));
+        if path != whole {
+            write!(f, "\nThe path covers {path} of {whole}: the rest lies outside the root span.")?;
         }
         Ok(())
     }
