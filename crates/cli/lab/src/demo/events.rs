@@ -85,6 +85,9 @@ fn action(run: &Run, event: &Event) -> Option<String> {
         ("disk_write" | "decide", "Decided(Commit)") => "recorded the decision: commit".to_owned(),
         ("disk_write" | "decide", "Decided(Abort)") => "recorded the decision: abort".to_owned(),
         ("state", "reorganisation") => format!("switched chains, and undid {} blocks", get("disconnected")),
+        ("state", "suspect") if informant(run, event).is_some() => {
+            format!("heard from {} that {} is suspect", informant(run, event)?, peer?)
+        }
         ("state", _) => format!("listed {} as {name}, incarnation {}", peer?, get("incarnation")),
         ("x.lock", _) => lock(event)?,
         ("x.saga", "succeed") => format!("recorded S{} as succeeded", event.op?.0),
@@ -100,6 +103,12 @@ fn action(run: &Run, event: &Event) -> Option<String> {
         ("x.attack", "payment-reversed") => "lost the payment".to_owned(),
         _ => return None,
     })
+}
+
+/// The sender of the message on whose arrival the event happened.
+fn informant(run: &Run, event: &Event) -> Option<String> {
+    let cause = run.events.iter().find(|other| Some(other.id) == event.cause)?;
+    cause.peer.filter(|_| cause.kind == Kind::Deliver && cause.at == event.at).map(node_name)
 }
 
 fn lock(event: &Event) -> Option<String> {

@@ -45,6 +45,8 @@ impl Line {
     fn parties(&self) -> String {
         if self.receivers.is_empty() {
             join(&self.subjects)
+        } else if !self.subjects.is_disjoint(&self.receivers) {
+            format!("{} → others", join(&self.subjects))
         } else {
             format!("{} → {}", join(&self.subjects), join(&self.receivers))
         }

@@ -60,7 +60,12 @@ impl<'a> Message<'a> {
         Some(match name {
             "RequestVote" if !pre.is_empty() => format!("{pre}{}", self.epoch("term")?),
             "RequestVote" => {
-                format!("{}, my log ends at slot {}", self.epoch("term")?, self.number("last")?)
+                format!(
+                    "{}, my last entry: {}, slot {}",
+                    self.epoch("term")?,
+                    self.epoch("last_term")?,
+                    self.number("last")?
+                )
             }
             "Vote" if self.run.protocol == "zab" => {
                 format!("vote for {}, {}", self.word_after("choice: Some(")?, self.zxid()?)

@@ -15,7 +15,8 @@ mod messages;
 mod run;
 mod state;
 mod terms;
-#[cfg(all(test, development))]
+#[cfg(test)]
+#[cfg(development)]
 mod tests;
 mod verdict;
 
