@@ -109,6 +109,9 @@ async function stuckWork() {
 test("the locks of all protocols are listed by every member, and a proxied page names the setting that it lacks", async () => {
   const session = await eventually(async () => (await (await call("PUT", "/v1/session/create", { Name: "nightly-report" })).json()).ID);
   await call("PUT", `/v1/kv/reports/lock?acquire=${session}`);
+  // The same session also waits for a semaphore, which it does not hold.
+  await call("PUT", "/v1/kv/slots/.lock", { Limit: 1, Holders: { other: true } });
+  await call("PUT", `/v1/kv/slots/${session}?acquire=${session}`);
   await cluster.althing("keyspace", "create", "jobs", "--replicas", "1");
   await eventually(async () => (await call("POST", "/althing/v1/locks/acquire?keyspace=jobs", { name: "export", label: "exporter", ttl_seconds: 900 })).ok);
   const zookeeper = await eventually(holdZooKeeperLock);

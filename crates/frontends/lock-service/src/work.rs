@@ -2,7 +2,7 @@
 
 use etcd_machine::Need;
 use lock_queue::Queue;
-use lock_queue::entry::Entry;
+use lock_queue::entry::{self, Entry};
 use serde_json::json;
 use service_kit::cluster_time;
 use service_kit::work::{
@@ -55,11 +55,17 @@ fn name_prefix(keyspace: &Keyspace, lock: &str) -> String {
 }
 
 fn describe(keyspace: &Keyspace, queue: &Queue, holder: &Entry) -> Result<Work, LockError> {
+    // Data below the lock's prefix, or an entry of a nested lock, which is listed by its own name.
+    let is_foreign = entry::lock_of(&holder.key, holder.lease) != Some(queue.name());
+    let blocked =
+        format!("the key {} to go, which has the lock's prefix", String::from_utf8_lossy(&holder.key));
     let waits_for = match &holder.claim {
-        _ if holder.lease == 0 => "the deletion of a key that has the lock's prefix, and no lease",
+        _ if is_foreign => blocked.as_str(),
         claim if claim.is_delay && claim.min_hold.is_some() => "the end of its least holding time",
         claim if claim.is_delay => "the end of its lock-delay",
-        _ if holder.candidate.is_some() => "its elected leader to resign",
+        _ if holder.candidate.is_some() => {
+            "its leader to resign, if it is an election and not a list of instances"
+        }
         _ => "its holder to release it",
     };
     let member = queue.describe_entry(holder);
@@ -72,7 +78,7 @@ fn describe(keyspace: &Keyspace, queue: &Queue, holder: &Entry) -> Result<Work, 
         ),
         age_ms: member.since_ms.map(|since_ms| now_ms.saturating_sub(since_ms)),
         waiting: Some(queue.waiters().len() as u64),
-        actions: if holder.lease == 0 { Vec::new() } else { vec![break_action(keyspace, queue, holder)?] },
+        actions: if is_foreign { Vec::new() } else { vec![break_action(keyspace, queue, holder)?] },
         ..Work::new(WorkKind::Lock, name, queue.name(), waits_for)
     })
 }

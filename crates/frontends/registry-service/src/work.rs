@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use etcd_machine::{Scope, Verb};
 use http::Request;
-use serde_json::json;
+use serde_json::{Value, json};
 use service_kit::work::{Work, WorkAction, WorkFilter, WorkKind, WorkListing, WorkSource, WorkVerb};
 use service_kit::{ApiError, Identity, json};
 use serving::http::Body;
@@ -30,10 +31,27 @@ fn list(state: &State, caller: Identity) -> Result<WorkListing, ApiError> {
     let mut listing = WorkListing::default();
     for (id, session) in &state.sessions {
         let may_end = rights.write_session(state, id).is_ok();
-        let keys = state.keys_locked_by(id).filter(|key| may_read(key));
+        let keys =
+            state.keys_locked_by(id).filter(|key| may_read(key) && !waits_for_semaphore(state, key, id));
         listing.work.extend(keys.map(|key| describe(key, session, may_end)));
     }
     Ok(listing)
+}
+
+/// Every contender of a semaphore locks `PREFIX/SESSION`. Only those that `PREFIX/.lock` lists have a permit.
+fn waits_for_semaphore(state: &State, key: &str, session: &str) -> bool {
+    let record = key.strip_suffix(session).and_then(|prefix| state.entries.get(&format!("{prefix}.lock")));
+    record.is_some_and(|record| lists_holder(&record.value.value, session) == Some(false))
+}
+
+/// `None` if the value is no record of a semaphore.
+fn lists_holder(base64: &str, session: &str) -> Option<bool> {
+    let record: Value = serde_json::from_slice(&BASE64_STANDARD.decode(base64).ok()?).ok()?;
+    match &record["Holders"] {
+        Value::Object(holders) => Some(holders.contains_key(session)),
+        Value::Array(holders) => Some(holders.iter().any(|holder| holder == session)),
+        _ => None,
+    }
 }
 
 fn describe(

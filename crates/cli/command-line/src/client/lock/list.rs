@@ -136,6 +136,9 @@ fn row(name: &str, member: &Member) -> [String; 7] {
         .permits
         .map_or_else(|| member.kind.name().to_owned(), |permits| format!("semaphore of {permits}"));
     let state = match member.state {
+        State::Held if member.key != format!("{name}/{:x}", member.lease.0) => {
+            format!("blocked by the key {}", member.key)
+        }
         State::Held if member.count > 1 => format!("held {} times", member.count),
         State::Held => "held".to_owned(),
         State::Waiting => format!("waiting, place {}", member.place),
