@@ -12,7 +12,10 @@ const KEEP_HISTORY: &str =
 const RENEW_IN_TIME: &str =
     "their leases have expired or were revoked: look for pauses in the clients, or raise the TTL";
 
-pub(crate) const COMPACTED: Reason = Reason::rejection(errors::COMPACTED.1, KEEP_HISTORY);
+pub(crate) const COMPACTED: Reason = Reason::rejection(
+    errors::COMPACTED.1,
+    "the watcher must read its keys again, and watch from that revision; if it does, compact less often",
+);
 pub(crate) const LEASE_LOST: Reason = Reason::rejection(errors::LEASE_NOT_FOUND.1, RENEW_IN_TIME);
 pub(crate) const NO_KEYSPACE: Reason = Reason::rejection(
     "their keyspace does not exist",

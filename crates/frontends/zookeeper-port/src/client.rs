@@ -18,7 +18,9 @@ use serving::{Peer, SpareBuffers, Stream};
 use tokio::io::AsyncReadExt;
 use tokio::time::sleep;
 use trace_spans::Span;
-use zookeeper_machine::protocol::{Malformed, Operation, Read, Request, Write, split_packet_within};
+use zookeeper_machine::protocol::{
+    ErrorCode, Malformed, Operation, Read, Request, Write, split_packet_within,
+};
 use zookeeper_machine::{
     Action, CloseReason, Command, Connection, ConnectionId, ConnectionSettings, Credentials, Identity,
     Output, Rights, Settings, Status,
@@ -309,6 +311,9 @@ impl<'a> Client<'a> {
             Some(ref request @ Request::Write(ref write)) => {
                 self.connection.set_quota(self.service.store.quota_for(write));
                 counters.writes.add(1);
+                if matches!(write, Write::Single(Operation::Create(_))) {
+                    counters.creations.all.add(1);
+                }
                 self.batch_name = Some(self.batch_name.map_or(request.name(), |_| "pipeline"));
             }
             Some(Request::Read(read)) => {
@@ -382,7 +387,9 @@ impl<'a> Client<'a> {
             tracing::warn!(keyspace = self.service.name, client = %self.address, path, "a ZooKeeper quota is exceeded");
         }
         while let Some(code) = self.output.errors.pop() {
-            if let Some(reason) = failures::of_write(code) {
+            if code == ErrorCode::NoNode {
+                counters.creations.failures.add(failures::NO_PARENT);
+            } else if let Some(reason) = failures::of_write(code) {
                 counters.failed_writes.add(reason);
             }
         }

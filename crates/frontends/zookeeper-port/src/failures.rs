@@ -10,6 +10,13 @@ pub(crate) const MALFORMED: Reason = Reason::rejection(
     "the member's log names the client; look for a node above the size limit, or a wrong port",
 );
 
+/// Libraries answer it by creating the parents, so at least half of their attempts succeed.
+pub(crate) const NO_PARENT: Reason = Reason::rejection(
+    "NoNode: the parent does not exist",
+    "look for a deleted node or chroot, and create it again",
+)
+.usual_below(75);
+
 pub(crate) fn of_write(code: ErrorCode) -> Option<Reason> {
     Some(match code {
         ErrorCode::QuotaExceeded => Reason::failure(

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ::metrics::{Counter, Histogram};
 use keyspaces::Keyspaces;
-use serving::failures::{Failures, RequestKind};
+use serving::failures::{Attempts, Failures, RequestKind};
 use serving::health::{ErrorKind, Report, Requests};
 use serving::prometheus::{Text, quoted};
 use zookeeper_machine::Statistics;
@@ -56,6 +56,7 @@ pub(crate) struct Counters {
     /// Connections that have ended.
     pub(crate) ended: Counter,
     pub(crate) auth_failed: Counter,
+    pub(crate) creations: Attempts,
     pub(crate) failed_writes: Failures,
     pub(crate) failed_connections: Failures,
     /// From a quarter of a millisecond to eight seconds.
@@ -75,6 +76,7 @@ impl Counters {
 
     pub(crate) fn report(&self, keyspace: &str, report: &mut Report) {
         let kind = |name: &str| RequestKind::named(name).in_keyspace(keyspace);
+        self.creations.report(report, &|| kind("ZooKeeper creations"));
         self.failed_writes.report(report, &|| (kind("ZooKeeper writes"), self.writes.get()));
         self.failed_connections.report(report, &|| (kind("ZooKeeper connections"), self.ended.get()));
         report.prompt_services.insert(zookeeper_store::MODEL);

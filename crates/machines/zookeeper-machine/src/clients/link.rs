@@ -21,7 +21,7 @@ pub struct Output {
     pub packets: u64,
     /// The names of the operations among them that were refused for lack of a right.
     pub denied: Vec<&'static str>,
-    /// Their other errors, but for those that only describe the tree.
+    /// Their other errors, but for those that only describe the tree. `NoNode` is that of a creation without a parent.
     pub errors: Vec<ErrorCode>,
     /// The user whose login by SASL they confirm.
     pub sasl_user: Option<String>,
@@ -48,6 +48,7 @@ impl Output {
 
     pub(crate) fn note_error(&mut self, name: &'static str, code: ErrorCode) {
         match code {
+            ErrorCode::NoNode if name == "create" => self.errors.push(code),
             ErrorCode::NoNode | ErrorCode::NodeExists | ErrorCode::BadVersion | ErrorCode::NotEmpty => {}
             ErrorCode::NoAuth => self.denied.push(name),
             _ => self.errors.push(code),
