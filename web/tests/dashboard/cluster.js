@@ -77,7 +77,7 @@ class Cluster {
 
   /** Runs a client command, and returns what it printed. */
   async althing(...args) {
-    return (await run(ALTHING, ["--endpoints", this.url, ...args])).stdout;
+    return (await run(ALTHING, ["--endpoints", this.url, ...args], { cwd: this.directory })).stdout;
   }
 
   /** Sends inline commands to the Redis port. */

@@ -69,13 +69,13 @@ fn describe(keyspace: &Keyspace, queue: &Queue, holder: &Entry) -> Result<Work, 
         _ => "its holder to release it",
     };
     let member = queue.describe_entry(holder);
+    let owner =
+        holder.candidate.clone().or(member.owner()).unwrap_or_else(|| format!("lease {}", member.lease));
     let now_ms = cluster_time::since_epoch().as_millis() as u64;
     let name = format!("{}{}", name_prefix(keyspace, queue.name()), holder.fence);
     Ok(Work {
         keyspace: Some(keyspace.name.clone()),
-        owner: Some(
-            holder.candidate.clone().or(member.owner()).unwrap_or_else(|| format!("lease {}", member.lease)),
-        ),
+        owner: (!is_foreign).then_some(owner),
         age_ms: member.since_ms.map(|since_ms| now_ms.saturating_sub(since_ms)),
         waiting: Some(queue.waiters().len() as u64),
         actions: if is_foreign { Vec::new() } else { vec![break_action(keyspace, queue, holder)?] },
