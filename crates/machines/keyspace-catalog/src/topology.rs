@@ -205,7 +205,8 @@ impl Topology {
                 self.catalog.check_member_count(keyspace)?;
             }
             let lacks_room = |(before, after): (&Group, &Group)| {
-                let has_shrunk = after.replicas.len() < before.replicas.len();
+                let wanted = keyspace.replicas.map_or(usize::MAX, |count| count as usize);
+                let has_shrunk = after.replicas.len() < before.replicas.len().min(wanted);
                 holds(before) && (holds(after) || has_shrunk || !totals.is_spread(position, planned, after))
             };
             if keyspace.is_placed() && keyspace.groups.iter().zip(&planned.groups).any(lacks_room) {

@@ -76,6 +76,14 @@ fn a_drain_or_a_removal_that_would_not_fit_is_refused_and_a_removal_that_has_beg
     assert!(!leaving.plan_with(&seen.live, &seen.signals).result.catalog.holds_data(NodeId(4)));
 }
 
+#[test]
+fn a_keyspace_that_is_meant_to_shrink_does_not_block_a_drain() {
+    let topology = automatic("aaaa", &[placed("k", 8, 3)]);
+    let seen = observed(topology.clone());
+    let catalog = seen.update("k", &Update { replicas: Some(1), ..Update::default() }).unwrap();
+    assert_eq!(Topology { catalog, ..topology }.check_drain(NodeId(4), &seen.live, &seen.signals), Ok(()));
+}
+
 /// Every round of moves is checked at its fullest: when the targets have their copies, and the sources still have theirs.
 #[test]
 fn no_move_makes_a_member_refuse_writes_and_no_repair_that_fits_is_left() {
