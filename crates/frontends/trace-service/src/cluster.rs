@@ -17,9 +17,6 @@ use trace_spans::{KeepNotice, Loss, Reach, Recorder, Summary, Trace, TraceId, Tr
 use crate::filter::{Condition, Filter};
 use crate::search::{self, Candidates, Examination, Findings, IsVisible, Page, Search};
 
-/// The questions of this file came with the same cluster version as this feature.
-const QUESTIONS_FEATURE: Feature = Feature::LockOwners;
-
 /// A search begins no further page after this time, and reports how far it has come.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_millis(1500);
@@ -100,7 +97,7 @@ impl Cluster {
     /// A trace, or else the members that did not answer.
     pub(crate) async fn trace(&self, id: TraceId) -> Result<Trace, Vec<String>> {
         let mut unreachable = Unreachable::new();
-        let answers = match self.host.has(QUESTIONS_FEATURE) {
+        let answers = match self.host.has(Feature::CombinedTraceSearch) {
             true => self.ask_by_name(&HELD, id, &mut unreachable).await,
             false => legacy::held(self, id, &mut unreachable).await,
         };
@@ -125,7 +122,7 @@ impl Cluster {
         filter: Filter,
         is_visible: IsVisible<'_>,
     ) -> Result<TraceList, ApiError> {
-        if !self.host.has(QUESTIONS_FEATURE) {
+        if !self.host.has(Feature::CombinedTraceSearch) {
             return legacy::search(self, filter, is_visible).await;
         }
         let deadline = Instant::now() + SEARCH_TIME_MAX;

@@ -137,6 +137,8 @@ pub enum Feature {
     ConsulNodes,
     /// A lock's entry may say who asked for it, and when.
     LockOwners,
+    /// Members tell each other which parts of a trace search they match, and how far back they reach.
+    CombinedTraceSearch,
 }
 
 /// Begins the command that raises a group's version. No machine's command begins with its first byte.
@@ -245,7 +247,8 @@ impl Feature {
             | Feature::OutboxRetries
             | Feature::HistoryIdentity
             | Feature::ConsulNodes
-            | Feature::LockOwners => Version(6),
+            | Feature::LockOwners
+            | Feature::CombinedTraceSearch => Version(6),
         }
     }
 }
