@@ -58,6 +58,7 @@ impl CredentialProcess {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "no simulated member has an AWS profile")]
 async fn run(command: &str) -> Result<Value, ProcessError> {
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", command]).stdin(Stdio::null()).kill_on_drop(true);

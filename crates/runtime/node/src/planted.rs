@@ -74,6 +74,7 @@ pub(crate) mod tests {
             ("install-is-not-durable", "a_lagging_or_damaged_member_gets_the_state", "damaged: false"),
         ] {
             let program = std::env::current_exe().unwrap();
+            #[expect(clippy::disallowed_methods, reason = "a bug is planted for a whole process")]
             let run = std::process::Command::new(program)
                 .args([test, "--nocapture"])
                 .env(VARIABLE, bug)
