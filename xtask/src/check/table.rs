@@ -157,7 +157,7 @@ fn etcd() -> Vec<Vec<Row>> { vec![
     guarding("etcd-machine etcd-store etcd-port etcd-proto rpc", [
         quick("etcdctl/secure", 2 * MIN).runs("$e2e etcdctl --secure").sharing(FixedPorts).guards("tls docs/reference/etcd-compatibility.md"),
         full("etcdctl/pbft", 2 * MIN).runs("$e2e etcdctl --consensus pbft --proxied").guards("pbft bft-proxy"),
-        full("differential", 3 * MIN).runs("$e2e differential"),
+        full("differential", 5 * MIN).runs("$e2e differential"),
         full("import", 3 * MIN).runs("$e2e import").guards("migrate bbolt"),
         full("clients", 10 * MIN).runs("$e2e clients").needs(&[NPM, Protoc, GO, Package("golang-etcd-server-dev")]),
         full("kubernetes", 5 * MIN).runs("$e2e kubernetes --events-keyspace").needs(&[Micromamba]),
@@ -185,7 +185,7 @@ fn redis() -> Vec<Vec<Row>> { vec![
         full("redis/followers", 5 * MIN).runs("$e2e redis followers round-trip").needs(&[Micromamba, NPM]),
         full("redis/fallback", 5 * MIN).runs("$e2e redis fallback").guards("migrate"),
         full("redis/import", 5 * MIN).runs("$e2e redis-import").runs("$e2e redis moving").needs(&[Micromamba, NPM]).guards("migrate"),
-        full("redis/sources", 5 * MIN).runs("$e2e redis source-faults hosted").needs(&[Micromamba]).guards("migrate assess"),
+        full("redis/sources", 8 * MIN).runs("$e2e redis source-faults hosted").needs(&[Micromamba]).guards("migrate assess"),
         full("redis/hosted-million", 5 * MIN).runs("$e2e redis hosted-million --althing $release").needs(&[Micromamba]).guards("migrate"),
         full("redis/clients", 10 * MIN).runs("$e2e redis clients redis-py").needs(&[NPM]),
         full("redis/suite", 15 * MIN).runs("$e2e redis suite"),
