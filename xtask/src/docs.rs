@@ -1,4 +1,4 @@
-//! What documents say about the code is so: the tests that they name exist, the README links the source of every topic, every class
+//! What documents say about the code is so: the tests that they name exist, the architecture links the source of every topic, every class
 //! of faults has its row, and the evidence is up to date.
 
 use std::fs;
@@ -21,18 +21,18 @@ pub fn check() -> anyhow::Result<()> {
     ledger::check()?;
     evidence::pages::check()?;
     let read = |name| fs::read_to_string(root().join(name)).with_context(|| format!("cannot read {name}"));
-    sources_are_linked(&read("docs/topics.md")?, &read("README.md")?)?;
+    sources_are_linked(&read("docs/topics.md")?, &read("ARCHITECTURE.md")?)?;
     let documents = [files(&root().join("docs"), "md")?, files(&root().join("reliability"), "md")?].concat();
     documents.iter().try_for_each(|path| named_tests_exist(path))
 }
 
-/// A page of the manual cannot link outside it, so the README links each folder that the topics name.
-fn sources_are_linked(topics: &str, readme: &str) -> anyhow::Result<()> {
-    let links = Page::parse(readme).links;
+/// A page of the manual cannot link outside it, so the architecture links each folder that the topics name.
+fn sources_are_linked(topics: &str, architecture: &str) -> anyhow::Result<()> {
+    let links = Page::parse(architecture).links;
     for folder in topics.split('`').filter(|code| code.starts_with("crates/")) {
         ensure!(
             links.iter().any(|link| link == folder),
-            "README.md does not link {folder}, a topic's source"
+            "ARCHITECTURE.md does not link {folder}, a topic's source"
         );
     }
     Ok(())
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn the_readme_must_link_the_source_of_every_topic() {
+    fn the_architecture_must_link_the_source_of_every_topic() {
         let topics = "Source: `crates/a`, `crates/b`.";
         sources_are_linked(topics, "[a](crates/a) [b](crates/b)").unwrap();
         let error = sources_are_linked(topics, "[a](crates/a) `crates/b`").unwrap_err();

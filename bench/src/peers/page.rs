@@ -96,22 +96,16 @@ const SOLOS: [Solo; 2] = [
     },
 ];
 
-/// A row that the README repeats.
+/// A row that the README repeats. Each is of three members, the default set-up.
 struct Headline {
-    setup: &'static str,
     kind: Kind,
     workload: &'static str,
 }
 
-/// The default set-up, three members, comes first.
-const HEADLINES: [Headline; 7] = [
-    Headline { setup: "Three members", kind: Kind::Throughput, workload: "`SET`, leader of 3 members" },
-    Headline { setup: "Three members", kind: Kind::Throughput, workload: "`GET`, leader of 3 members" },
-    Headline { setup: "Three members", kind: Kind::Cpu, workload: "put" },
-    Headline { setup: "Three members", kind: Kind::Failover, workload: "put" },
-    Headline { setup: "Three members", kind: Kind::Failover, workload: "`SET`, with Sentinel" },
-    Headline { setup: "One member", kind: Kind::Throughput, workload: "`SET`" },
-    Headline { setup: "One member", kind: Kind::Memory, workload: "key with a string of 10 bytes" },
+const HEADLINES: [Headline; 3] = [
+    Headline { kind: Kind::Throughput, workload: "`SET`, leader of 3 members" },
+    Headline { kind: Kind::Throughput, workload: "`GET`, leader of 3 members" },
+    Headline { kind: Kind::Failover, workload: "put" },
 ];
 
 /// Rewrites everything that is generated from the saved results.
@@ -255,7 +249,7 @@ fn section(
     )
 }
 
-/// The headlines, and then the worst rows of throughput, CPU time and memory.
+/// The headlines, and then the worst rows of throughput, tail latency, CPU time and memory.
 fn summary(results: &Results) -> String {
     let kind = if results.build.is_profile_guided { ", as it is packaged," } else { "" };
     let mut text = format!(
@@ -274,12 +268,14 @@ fn summary(results: &Results) -> String {
             ratio(row.ratio(), BOLD)
         )
     };
-    for Headline { setup, kind, workload } in HEADLINES {
-        text.extend(of_kind(results, kind).find(|row| row.workload == workload).map(|row| line(setup, row)));
+    for Headline { kind, workload } in HEADLINES {
+        text.extend(
+            of_kind(results, kind).find(|row| row.workload == workload).map(|row| line("Three members", row)),
+        );
     }
     let order =
         |a: &&Row, b: &&Row| a.advantage().unwrap_or_default().total_cmp(&b.advantage().unwrap_or_default());
-    for kind in [Kind::Throughput, Kind::Cpu, Kind::Memory] {
+    for kind in [Kind::Throughput, Kind::TailLatency, Kind::Cpu, Kind::Memory] {
         text.extend(of_kind(results, kind).min_by(order).map(|row| line("The worst row", row)));
     }
     text

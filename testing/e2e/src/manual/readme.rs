@@ -1,4 +1,4 @@
-//! The README's examples: as written, and then beside a reader's own servers, which they must leave alone.
+//! The README's examples, and `dev` beside a reader's own servers, which it must leave alone.
 
 use std::io::ErrorKind;
 use std::net::TcpListener;
@@ -14,7 +14,7 @@ const REDIS_PORT: u16 = 6379;
 
 /// `binary` takes the place of the one that `cargo run` would build.
 pub(super) fn run(shell: &Shell, binary: &Path, examples: &[Example]) -> anyhow::Result<()> {
-    let [first, with_althing, with_redis] = examples else { bail!("the README should have three examples") };
+    let [first, _write, _failover] = examples else { bail!("the README should have three examples") };
     let arguments =
         first.commands.strip_prefix("cargo run -- ").context("the first command is not `cargo run`")?;
     let dev = Example {
@@ -24,25 +24,13 @@ pub(super) fn run(shell: &Shell, binary: &Path, examples: &[Example]) -> anyhow:
     let home = shell.new_home()?;
     std::fs::create_dir_all(home.join("target/debug"))?;
     std::os::unix::fs::symlink(binary, home.join("target/debug/althing"))?;
-    let check_refused = |example: &Example, error: &str| {
-        shell.run_in(
-            &home,
-            &[Example { commands: example.commands.clone(), shown: format!("error: {error}") }],
-        )
-    };
-
-    let cluster = shell.start_in(&home, &dev)?;
-    shell.run_in(&home, &examples[1..]).and(shell::interrupt(cluster))?;
 
     let own_redis = TcpListener::bind(("127.0.0.1", REDIS_PORT))?;
     let cluster = shell.start_in(&home, &dev)?;
-    check_refused(with_redis, "this cluster has no port for redis").and(shell::interrupt(cluster))?;
+    shell.run_in(&home, &examples[1..]).and(shell::interrupt(cluster))?;
 
     let own_etcd = TcpListener::bind(("127.0.0.1", ETCD_PORT))?;
     ensure!(shell.start_in(&home, &dev).is_err(), "`althing dev` starts although its port is taken");
-    for example in [with_althing, with_redis] {
-        check_refused(example, "no `althing dev` is running …")?;
-    }
     for server in [own_redis, own_etcd] {
         server.set_nonblocking(true)?;
         let is_untouched = server.accept().is_err_and(|error| error.kind() == ErrorKind::WouldBlock);

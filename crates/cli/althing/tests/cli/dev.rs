@@ -144,16 +144,16 @@ fn outgoing_connections_on_its_ports_stop_neither_a_new_cluster_nor_a_stored_one
     finder.wait_for_line("follower=").unwrap();
 }
 
-/// The suite `manual` of `e2e` runs both examples on the standard ports, with `redis-cli`.
 #[test]
-fn the_readmes_example_kills_the_leader_and_reaches_no_other_server() {
+fn a_script_kills_the_leader_that_it_found_and_reaches_no_other_server() {
     let _turn = ONE_CLUSTER.lock();
     let clone = tempfile::tempdir().unwrap();
     std::fs::create_dir_all(clone.path().join("target/debug")).unwrap();
     std::os::unix::fs::symlink(PROGRAM, clone.path().join("target/debug/althing")).unwrap();
-    let readme = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../README.md")).unwrap();
-    let blocks: Vec<_> =
-        readme.split("```sh\n").skip(1).map(|rest| rest.split_once("```").unwrap().0).collect();
+    let kill_leader = r#"althing=target/debug/althing
+        found=$($althing dev --find-leader default) && eval "$found" &&
+        $althing put order:17 shipped --endpoints "127.0.0.1:$leader" && kill -9 "$pid" &&
+        for try in 1 2 3 4 5; do sleep 1; $althing get order:17 --endpoints "127.0.0.1:$follower" && break; done"#;
     let run = |block: &str| {
         let mut shell = Command::new("/bin/sh");
         shell.env_clear().env("PATH", "/usr/bin:/bin").current_dir(clone.path());
@@ -164,18 +164,17 @@ fn the_readmes_example_kills_the_leader_and_reaches_no_other_server() {
         assert!(!output.status.success() && output.stdout.is_empty(), "{output:?}");
         assert!(text(&output.stderr).contains(why), "{output:?}");
     };
-    assert_eq!(blocks[0], "cargo run -- dev\n");
-    assert_refused(blocks[1], "no `althing dev` is running");
+    assert_refused(kill_leader, "no `althing dev` is running");
 
     let other_redis = TcpListener::bind(("127.0.0.1", free_port())).unwrap();
     let listen = format!("--listen=redis={}", other_redis.local_addr().unwrap().port());
     let mut dev = start(&clone.path().join("althing-dev"), base_port(), &[&listen]);
     assert!(dev.said().contains("development build"), "{}", dev.said());
-    assert_refused(blocks[2], "no port for redis");
+    assert_refused("target/debug/althing dev --find-leader redis", "no port for redis");
     other_redis.set_nonblocking(true).unwrap();
     assert_eq!(other_redis.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
 
-    let output = run(blocks[1]);
+    let output = run(kill_leader);
     assert_eq!(text(&output.stdout), "ok, revision 2\nshipped\n", "{output:?}");
     dev.wait_for_line("killed by signal 9").unwrap();
 
@@ -183,7 +182,7 @@ fn the_readmes_example_kills_the_leader_and_reaches_no_other_server() {
     dev.signal(Signal::KILL).unwrap();
     dev.wait().unwrap();
     wait_until_gone(&pids(&dev));
-    assert_refused(blocks[1], "no `althing dev` is running");
+    assert_refused(kill_leader, "no `althing dev` is running");
 }
 
 /// Occupies a port as an outgoing connection does: without listening, and without `SO_REUSEADDR`.
