@@ -1,7 +1,9 @@
 #!/usr/bin/env bash
 # A distributed file system: SeaweedFS keeps its names in Althing, and loses no file when Althing's leader and SeaweedFS itself are killed.
-source "$(dirname "$0")/cluster.bash"
-need weed 'install SeaweedFS, such as with `micromamba install -c conda-forge seaweedfs=4.18`'
+# shellcheck source=examples/engines/cluster.sh
+source "$(dirname "$0")/cluster.sh"
+base_port=${BASE_PORT:-12400}
+need weed 'install SeaweedFS, such as with: micromamba install -c conda-forge seaweedfs=4.18'
 
 bucket=http://127.0.0.1:$((base_port + 10))/files
 s3() { http --aws-sigv4 aws:amz:us-east-1:s3 --user app:secret --header 'x-amz-content-sha256: UNSIGNED-PAYLOAD' "$@"; }
@@ -20,7 +22,7 @@ start_seaweedfs() {
     seaweedfs=$!
 }
 
-start_cluster
+start_cluster "$base_port"
 cat >filer.toml <<END
 [etcd]
 enabled = true

@@ -1,8 +1,10 @@
 #!/usr/bin/env bash
 # A distributed computation: Spark elects its master through Althing, and finishes a word count although both leaders are killed during it.
-source "$(dirname "$0")/cluster.bash"
+# shellcheck source=examples/engines/cluster.sh
+source "$(dirname "$0")/cluster.sh"
+base_port=${BASE_PORT:-12400}
 need java "install Java 17 or later"
-need spark-class 'install Spark, such as with `pip install pyspark==4.3.0`'
+need spark-class 'install Spark, such as with: pip install pyspark==4.3.0'
 
 zookeeper=127.0.0.1:$((base_port + 20)),127.0.0.1:$((base_port + 21)),127.0.0.1:$((base_port + 22))
 first=$((base_port + 10))
@@ -32,7 +34,7 @@ spark.stop()
 END
 awk 'BEGIN { srand(); split("ballot leader log quorum term", words); for (i = 0; i < 100000; i++) print words[int(rand() * 5) + 1] }' >text
 
-start_cluster --listen "zookeeper=$((base_port + 20))"
+start_cluster "$base_port" --listen "zookeeper=$((base_port + 20))"
 echo "Starting two masters of Spark and a worker."
 start_spark master.Master "$first"
 active=$!

@@ -7,9 +7,8 @@ need() { command -v "$1" >/dev/null || { echo "this example needs $1: $2" >&2; e
 
 need curl "install your system's package"
 althing=${ALTHING:-$(command -v althing || echo "$(dirname "$0")/../../target/debug/althing")}
-need "$althing" 'run `cargo build`, or set ALTHING to the binary'
+need "$althing" 'run cargo build, or set ALTHING to the binary'
 althing=$(realpath "$(command -v "$althing")")
-base_port=${BASE_PORT:-12400}
 scratch=$(mktemp -d)
 cd "$scratch"
 
@@ -44,9 +43,9 @@ await() {
 
 http() { curl --silent --show-error --fail --noproxy '*' --max-time 60 "$@"; }
 
-# start_cluster FLAG...: also exports ALTHING_ENDPOINTS.
+# start_cluster PORT [FLAG...]: also exports ALTHING_ENDPOINTS.
 start_cluster() {
-    start althing "$althing" dev --base-port "$base_port" "$@"
+    start althing "$althing" dev --base-port "$@"
     cluster=$!
     await "the cluster serves" grep ALTHING_ENDPOINTS= althing.log
     ALTHING_ENDPOINTS=$(sed -n 's/.*ALTHING_ENDPOINTS=//p' althing.log)
