@@ -59,9 +59,11 @@ pub async fn import_files(client: &Client, paths: &[&Path], keys: Option<&Keyrin
 
 /// The holder of each slot. Fails unless the files that have functions have the same.
 fn survey(files: &[DumpFile]) -> Result<Vec<Holder>, Failure> {
-    let (mut holders, mut first_libraries) = (vec![Holder::None; SLOTS], None);
+    let mut holders = vec![Holder::None; SLOTS];
+    let mut first_libraries = None;
     for (index, file) in files.iter().enumerate() {
-        let (mut pieces, mut libraries) = (file.pieces(), BTreeSet::new());
+        let mut pieces = file.pieces();
+        let mut libraries = BTreeSet::new();
         while let Some(piece) = pieces.next_piece()? {
             libraries.extend(piece.libraries.iter().cloned());
             for key in &piece.keys {

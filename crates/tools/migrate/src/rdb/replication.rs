@@ -78,7 +78,8 @@ impl Primary {
     }
 
     pub(super) async fn replicate(&self, after: Option<&Position>, stay: Stay) -> io::Result<Replication> {
-        let (mut connection, watch) = (self.connect().await?, Watch::new(&self.server, stay));
+        let mut connection = self.connect().await?;
+        let watch = Watch::new(&self.server, stay);
         watch.check(&mut connection).await?;
         connection.announce_replica().await?;
         let (stream, next) =
@@ -103,7 +104,8 @@ impl Replication {
 
     /// The snapshot, or why no keyspace can take it. The source is watched while it is decoded, which may take long.
     pub(super) async fn dump(&mut self) -> io::Result<Result<Dump, Failure>> {
-        let (bytes, name) = (self.snapshot().await?, format!("the data of {}", self.watch.server.0));
+        let bytes = self.snapshot().await?;
+        let name = format!("the data of {}", self.watch.server.0);
         let parsing = off_thread(move || Dump::parse(bytes, &name));
         self.watch.during(async { Ok(parsing.await) }).await
     }
@@ -123,7 +125,8 @@ impl Replication {
 
     /// Cancelling this loses no change.
     async fn forward_to(&mut self, end: u64, stretches: &mpsc::Sender<Stretch>) -> io::Result<()> {
-        let (mut heard, mut acks) = (Instant::now(), tokio::time::interval(ACK_INTERVAL));
+        let mut heard = Instant::now();
+        let mut acks = tokio::time::interval(ACK_INTERVAL);
         // When the input arrived that has not been passed on yet.
         let mut arrived_ms = Some(local_ms());
         while self.position.offset < end {
@@ -151,7 +154,9 @@ impl Replication {
 
 /// Removes the complete commands from `input`, moves `position` past them, and returns those that change data.
 fn take_changes(input: &mut BytesMut, position: &mut Position, now_ms: i64) -> io::Result<Vec<Change>> {
-    let (mut changes, mut start, is_cluster) = (Vec::new(), 0, !position.source.is_empty());
+    let mut changes = Vec::new();
+    let mut start = 0;
+    let is_cluster = !position.source.is_empty();
     while let Some((mut args, len)) = parse_command(&input[start..]) {
         if len > COMMAND_BYTES_MAX {
             return Err(too_large());
@@ -196,7 +201,8 @@ fn parse_command(input: &[u8]) -> Option<(Vec<&[u8]>, usize)> {
         let end = rest.iter().position(|byte| *byte == b'\r')?;
         usize::try_from(parse_i64(rest.split_off(..end + 2)?.get(1..end)?)?).ok()
     }
-    let (mut rest, mut args) = (input, Vec::new());
+    let mut rest = input;
+    let mut args = Vec::new();
     for _ in 0..header(&mut rest)? {
         let len = header(&mut rest)?;
         args.push(&rest.split_off(..len + 2)?[..len]);

@@ -84,7 +84,8 @@ impl Scanner<'_> {
         tally: &mut Tally,
     ) -> Result<(), Stop> {
         for batch in self.readers[index].batches(keys).await? {
-            let (mut keys, mut values) = (batch.to_vec(), self.readers[index].dump(batch).await?);
+            let mut keys = batch.to_vec();
+            let mut values = self.readers[index].dump(batch).await?;
             tally.read += keys.len();
             if mode != Mode::Copy {
                 (keys, values) = self.unequal(index, keys, values, tally).await?;
@@ -110,8 +111,8 @@ impl Scanner<'_> {
     pub(super) async fn check_source_has_the_copy(&mut self) -> Result<BTreeSet<Bytes>, Stop> {
         let mut copied_libraries = BTreeSet::new();
         let libraries = self.readers[0].libraries().await?;
-        let (mut export, mut meter) =
-            (Export::start(self.target).await?, self.meter("keys checked for lost writes"));
+        let mut export = Export::start(self.target).await?;
+        let mut meter = self.meter("keys checked for lost writes");
         while let Some(piece) = export.next_piece().await? {
             if libraries
                 .as_ref()
@@ -120,7 +121,9 @@ impl Scanner<'_> {
                 return Err(would_erase("a function library").into());
             }
             for ((index, _), held) in self.by_owner(piece)? {
-                let (reader, keys, mut held) = (&mut self.readers[index], names(&held), held.iter());
+                let reader = &mut self.readers[index];
+                let keys = names(&held);
+                let mut held = held.iter();
                 for batch in reader.batches(&keys).await? {
                     for (theirs, key) in reader.dump(batch).await?.iter().zip(&mut held) {
                         let ours = dump_of(piece, key);
@@ -192,8 +195,10 @@ impl Scanner<'_> {
     ) -> Result<(Vec<DbKey>, Vec<Option<DumpedKey>>), Failure> {
         let copies = export::dump(self.target, &keys).await?;
         let copies = BTreeMap::from_iter(copies.iter().map(|copy| (&copy.name[..], copy)));
-        let (now_ms, tolerance_ms) = (self.readers[index].now_ms(), self.readers[index].tolerance_ms());
-        let (mut unequal_keys, mut unequal_values) = (Vec::new(), Vec::new());
+        let now_ms = self.readers[index].now_ms();
+        let tolerance_ms = self.readers[index].tolerance_ms();
+        let mut unequal_keys = Vec::new();
+        let mut unequal_values = Vec::new();
         for (key, value) in keys.into_iter().zip(values) {
             match likeness(value.as_ref(), copies.get(&key.key[..]).copied(), now_ms, tolerance_ms)? {
                 Likeness::Same => continue,
@@ -209,9 +214,11 @@ impl Scanner<'_> {
     /// Deletes the keys that only the copy has. Returns the copy's libraries.
     async fn remove_surplus(&mut self, tally: &mut Tally) -> Result<BTreeSet<Bytes>, Stop> {
         loop {
-            let (mut export, mut meter) =
-                (Export::start(self.target).await?, self.meter("keys checked for deletion"));
-            let (mut surplus, mut bytes, mut libraries) = (Vec::new(), 0, BTreeSet::new());
+            let mut export = Export::start(self.target).await?;
+            let mut meter = self.meter("keys checked for deletion");
+            let mut surplus = Vec::new();
+            let mut bytes = 0;
+            let mut libraries = BTreeSet::new();
             while bytes <= SURPLUS_BYTES_MAX
                 && let Some(piece) = export.next_piece().await?
             {

@@ -46,7 +46,8 @@ impl Reader {
         let mut connection = primary.connect().await?;
         // Where the server has it, this keeps our reads from deciding what it evicts.
         connection.ask(&[b"CLIENT", b"NO-TOUCH", b"ON"]).await?;
-        let (info, name) = (connection.info("default").await?, unused_name(&primary));
+        let info = connection.info("default").await?;
+        let name = unused_name(&primary);
         let name = name.as_bytes();
         connection.call(&[b"SCAN", b"0", b"COUNT", b"1"]).await?;
         connection.call(&[b"DUMP", name]).await?;
@@ -120,7 +121,8 @@ impl Reader {
         for keys in keys.chunks(BATCH_KEYS) {
             let sizes =
                 if self.has_sizes { self.for_each(&[b"MEMORY", b"USAGE"], keys).await? } else { Vec::new() };
-            let (mut start, mut bytes) = (0, 0_u64);
+            let mut start = 0;
+            let mut bytes = 0_u64;
             for (at, key) in keys.iter().enumerate() {
                 let size =
                     sizes.get(at).map_or(PRESUMED_BYTES, |it| it.count().unwrap_or(0)) + key.key.len() as u64;
@@ -172,7 +174,8 @@ impl Reader {
     /// Runs a command on each of some keys of one database.
     async fn for_each(&mut self, command: &[&[u8]], keys: &[DbKey]) -> io::Result<Vec<Reply>> {
         self.select(keys[0].db).await?;
-        let (mut head, mut request) = (Output::new(false), Output::new(false));
+        let mut head = Output::new(false);
+        let mut request = Output::new(false);
         head.array(command.len() + 1);
         command.iter().for_each(|word| head.bulk(word));
         for key in keys {
