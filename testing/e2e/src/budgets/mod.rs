@@ -66,7 +66,7 @@ fn memory(althing: &Althing) -> anyhow::Result<()> {
     let cluster = cluster.started()?;
     cluster.admin().insist("keyspace create other --model redis", "exists")?;
     answers(&cluster, 0, "setrange page 3999999 x", "4000000")?;
-    answers(&cluster, 2, &format!("mget{}", " page".repeat(30)), "OOM a Redis reply is too large")?;
+    large_replies(&cluster, 2)?;
     answers(&cluster, 2, "setbit bits 4294967295 1", "OOM a Redis string of that length")?;
 
     // Through a member that has room. Copies count in full, and share their bytes.
@@ -94,6 +94,20 @@ fn memory(althing: &Althing) -> anyhow::Result<()> {
     println!(
         "the smallest member's memory limits a keyspace and its replies, a cache evicts for it, and the other keyspaces go on"
     );
+    Ok(())
+}
+
+/// A reply that has to be copied is refused. One of the same size that shares the stored strings arrives whole.
+fn large_replies(cluster: &Cluster, member: usize) -> anyhow::Result<()> {
+    let names = " page".repeat(30);
+    answers(cluster, 0, &format!("hset book page {}", "x".repeat(4_000_000)), "1")?;
+    answers(cluster, member, &format!("hmget book{names}"), "OOM a Redis reply is too large")?;
+    answers(cluster, 0, "del book", "1")?;
+
+    let mut reader = cluster.redis("redis", member)?;
+    reader.send_lines(&[format!("mget{names}")])?;
+    let reply = reader.read()?.flat();
+    ensure!(reply.len() >= 30 * 4_000_000 && reply.matches('x').count() == 30, "mget: {reply:.200}");
     Ok(())
 }
 
