@@ -271,6 +271,7 @@ impl Registry {
         };
         let before = local.state();
         let result = self.update_own(plan).await?;
+        local.wait_for_results().await;
         sync::confirm(self, local, &before).await?;
         Ok(result)
     }

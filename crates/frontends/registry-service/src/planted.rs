@@ -15,4 +15,6 @@ sim_hooks::bugs! {
     SessionOutlivesMember,
     /// A node stays in the catalog although its member was removed, or runs without it
     OrphanedNodeStays,
+    /// A passing TTL check is critical after a restart of its member or agent
+    RestartForgetsTtlResults,
 }

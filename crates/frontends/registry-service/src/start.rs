@@ -95,6 +95,7 @@ pub(crate) fn run_own_node(registry: Arc<Registry>) -> BoxFuture<'static, ()> {
         let local = registry.own.as_ref().expect("it has a node of its own");
         tokio::join!(
             serving::supervise("registering local services", (), |()| sync::run(&registry, local)),
+            serving::supervise("saving the results of TTL checks", (), |()| local.keep_results()),
             serving::supervise("scheduling health checks", (), |()| monitor::run(&registry)),
         );
     })

@@ -1,4 +1,5 @@
-//! An agent's data directory: one JSON file, replaced atomically. It is stored data: add fields with defaults, and rename none.
+//! An agent's data directory: one JSON file of definitions, replaced atomically, and [`TtlResults`].
+//! The file is stored data: add fields with defaults, and rename none.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -10,6 +11,7 @@ use encryption::{FileReader, FileWriter, Keyring};
 use registry_catalog::{Check, FromFiles, Instance};
 use serde::{Deserialize, Serialize};
 
+use super::ttl_results::{TtlResult, TtlResults};
 use crate::names::Names;
 
 /// Not a name that Consul uses, so the directory can be its `data_dir`.
@@ -21,6 +23,8 @@ pub struct DataDir {
     file: PathBuf,
     keys: Option<Keyring>,
     saved: Saved,
+    /// With the results that were found, until the node takes both.
+    pub(super) ttl_results: Option<(TtlResults, Vec<TtlResult>)>,
 }
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -54,7 +58,7 @@ impl DataDir {
         rustix::fs::flock(&directory, rustix::fs::FlockOperation::NonBlockingLockExclusive).map_err(
             |error| io::Error::other(format!("cannot lock it; does another agent use it? {error}")),
         )?;
-        let mut opened = DataDir { directory, file, keys, saved: Saved::default() };
+        let mut opened = DataDir { directory, file, keys, saved: Saved::default(), ttl_results: None };
         match FileReader::read_all(&opened.file, opened.keys.as_ref()) {
             Ok(bytes) => {
                 let damaged =
@@ -72,6 +76,7 @@ impl DataDir {
             }
             Err(error) => return Err(error),
         }
+        opened.ttl_results = TtlResults::open(path, opened.keys.clone(), &opened.saved.checks);
         Ok(opened)
     }
 
@@ -92,14 +97,17 @@ impl DataDir {
 
     fn write(&self, saved: &Saved) -> io::Result<()> {
         let temporary = self.file.with_extension("tmp");
-        // The headers of checks may hold passwords.
-        let mut file =
-            File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-        let mut writer = FileWriter::new(&mut file, self.keys.as_ref())?;
-        writer.write_all(&serde_json::to_vec(saved)?)?;
-        writer.finish()?;
-        file.sync_all()?;
+        write_private(&temporary, self.keys.as_ref(), &serde_json::to_vec(saved)?)?.sync_all()?;
         fs::rename(&temporary, &self.file)?;
         self.directory.sync_all()
     }
+}
+
+/// Writes a file that only its owner can read, because the headers of checks may hold passwords. It does not sync.
+pub(super) fn write_private(path: &Path, keys: Option<&Keyring>, contents: &[u8]) -> io::Result<File> {
+    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    let mut writer = FileWriter::new(&mut file, keys)?;
+    writer.write_all(contents)?;
+    writer.finish()?;
+    Ok(file)
 }

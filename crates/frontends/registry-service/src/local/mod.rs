@@ -2,16 +2,18 @@
 //!
 //! ```text
 //!   /v1/agent/, files, probes, timers ──▶ Local ──sync──▶ the catalog
-//!                                           └──definitions──▶ DataDir
+//!                                           └──definitions, results of TTL checks──▶ DataDir
 //! ```
 //!
 //! Invariants:
 //! - SavedFirst  A definition is in the data directory before it is acknowledged or visible.
-//! - Unchecked   A result does not outlive the process: after a start, a check is critical until it has run or been reported.
+//! - Unchecked   After a start, a check is critical until it has run or been reported. Only the result of a TTL check outlives
+//!   the process, and it outlives neither its TTL nor a reboot.
 
 mod data_dir;
 mod rows;
 pub(crate) mod sync;
+mod ttl_results;
 
 use std::sync::Arc;
 
@@ -25,6 +27,7 @@ use crate::names::Names;
 use crate::state::State;
 pub use data_dir::DataDir;
 use rows::Rows;
+use ttl_results::TtlResults;
 
 /// Reads an agent's configuration files, or says what is wrong with them. It may block.
 pub type ReadDefinitions = Arc<dyn Fn() -> Result<Definitions, String> + Send + Sync>;
@@ -37,22 +40,34 @@ pub(crate) struct Local {
     pub progress: watch::Sender<sync::Progress>,
     pub callers: KnownCallers,
     writer: Arc<Mutex<(Rows, Option<DataDir>)>>,
+    /// With the state that their files held at the start.
+    ttl_results: Option<(TtlResults, Arc<State>)>,
     /// Locked for a whole reload, so that an older reading cannot overwrite a newer one.
     read_definitions: Mutex<ReadDefinitions>,
 }
 
 impl Local {
     /// Also returns the names that the agent last heard from a member.
-    pub fn new(node: Node, data_dir: Option<DataDir>, read_definitions: ReadDefinitions) -> (Local, Names) {
+    pub fn new(
+        node: Node,
+        mut data_dir: Option<DataDir>,
+        read_definitions: ReadDefinitions,
+    ) -> (Local, Names) {
         let saved = data_dir.as_ref().map(|dir| dir.saved().clone()).unwrap_or_default();
-        let rows = Rows::restore(&node, saved);
+        let mut rows = Rows::restore(&node, saved);
+        let (ttl_results, found) = data_dir.as_mut().and_then(|dir| dir.ttl_results.take()).unzip();
+        for result in found.iter().flatten() {
+            rows.restore_result(result);
+        }
+        let state = Arc::new(rows.state.clone());
         let names = rows.names.clone();
         let local = Local {
             node,
-            states: watch::Sender::new(Some(Arc::new(rows.state.clone()))),
+            states: watch::Sender::new(Some(state.clone())),
             progress: watch::Sender::default(),
             callers: KnownCallers::default(),
             writer: Arc::new(Mutex::new((rows, data_dir))),
+            ttl_results: ttl_results.map(|results| (results, state)),
             read_definitions: Mutex::new(read_definitions),
         };
         (local, names)
@@ -83,6 +98,21 @@ impl Local {
         };
         serving::spawn_blocking(commit).await.map_err(ApiError::internal)?.map_err(ApiError::internal)?;
         Ok(result)
+    }
+
+    /// Writes the results of TTL checks to the data directory, until it is dropped.
+    pub async fn keep_results(&self) {
+        match &self.ttl_results {
+            Some((results, restored)) => results.follow(restored.clone(), &self.states).await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Waits until a restart would find the current results, unless the disk is slow.
+    pub async fn wait_for_results(&self) {
+        if let Some((results, _)) = &self.ttl_results {
+            results.wait(self.state().revision()).await;
+        }
     }
 
     pub async fn reload(&self) -> Result<(), ApiError> {

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use registry_catalog::{Catalog, Check, CheckKind, FromFiles, Instance, Key, Node, Row, RowKey, Status};
 use service_kit::ApiError;
+use sim_hooks::{planted, reached};
 
 use super::data_dir::Saved;
+use super::ttl_results::TtlResult;
 use crate::consul::Definitions;
 use crate::names::Names;
 use crate::state::{State, Transaction, Update, catalog};
@@ -45,6 +48,18 @@ impl Rows {
         rows
     }
 
+    /// Gives a restored check the result of an earlier process, for the rest of its TTL.
+    pub(super) fn restore_result(&mut self, result: &TtlResult) {
+        planted!(RestartForgetsTtlResults => return);
+        reached!("the result of a TTL check outlives a restart");
+        let key = Key::new(&self.node.name, &result.check.id);
+        self.apply(|txn| {
+            let check = txn.check(&key).expect("only the results of saved checks are loaded");
+            catalog::set_status(txn, check, result.check.status, &result.check.output);
+        });
+        self.state.ttl_expiries.insert(key.id, result.expires_at);
+    }
+
     pub(super) fn to_saved(&self) -> Saved {
         let own = &self.state.catalog;
         Saved {
@@ -74,12 +89,25 @@ impl Rows {
             let written: Vec<_> = events.iter().filter_map(|event| RowKey::decode(&event.kv.key)).collect();
             self.state.apply(&Update::Events(revision, events));
             for row in written {
+                if let RowKey::Check(key) = &row {
+                    self.restart_ttl(key);
+                }
                 if let Some(id) = self.redefined_by(row, &before) {
                     self.state.uncopied.insert(id, revision);
                 }
             }
         }
         result
+    }
+
+    fn restart_ttl(&mut self, key: &Key) {
+        match self.state.catalog.check(key).map(|check| &check.kind) {
+            Some(&CheckKind::Ttl { ttl_ms }) => {
+                let expires_at = os::since_boot() + Duration::from_millis(ttl_ms);
+                self.state.ttl_expiries.insert(key.id.clone(), expires_at)
+            }
+            _ => self.state.ttl_expiries.remove(&key.id),
+        };
     }
 
     /// The instance whose definition a written row is part of; `None` for a mere result.

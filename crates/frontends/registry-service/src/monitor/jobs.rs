@@ -14,7 +14,7 @@ use tokio::time::{MissedTickBehavior, sleep};
 use super::probe::{self, Outcome};
 use super::script;
 use crate::handle::{Registry, wait_for};
-use crate::state::{Script, Session, Transaction, catalog, sessions};
+use crate::state::{Script, Session, State, Transaction, catalog, sessions};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// A new leader spreads its first probes over this time. The results that it inherits may be from before a long outage.
@@ -26,14 +26,14 @@ const SESSION_TTL_FACTOR: u32 = 2;
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Job {
     Probe { key: Key, created: Revision, kind: Box<CheckKind>, script: Option<Script>, schedule: Schedule },
-    ExpireTtl { key: Key, written: Revision, ttl: Duration },
+    ExpireTtl { key: Key, written: Revision, after: Duration },
     Deregister { key: Key, created: Revision, after: Duration },
     EndSession { id: String, written: Revision, after: Duration },
     EndLockDelay { key: String, written: Revision, after: Duration },
 }
 
-pub(super) fn of_check(check: &Stored<Check>, script: Option<&Script>) -> Vec<Job> {
-    let script = script.filter(|_| check.kind == CheckKind::Manual);
+pub(super) fn of_check(check: &Stored<Check>, state: &State) -> Vec<Job> {
+    let script = state.scripts.get(&check.id).filter(|_| check.kind == CheckKind::Manual);
     let (key, created) = (check.key(), check.create_revision);
     let is_critical = check.status == Status::Critical;
     let mut jobs = Vec::new();
@@ -44,10 +44,11 @@ pub(super) fn of_check(check: &Stored<Check>, script: Option<&Script>) -> Vec<Jo
         CheckKind::Http(http) => http.schedule,
         CheckKind::Tcp { schedule, .. } | CheckKind::Grpc { schedule, .. } => *schedule,
         CheckKind::Ttl { ttl_ms } if !is_critical => {
+            let left = state.ttl_expiries.get(&check.id).map(|at| at.saturating_sub(os::since_boot()));
             jobs.push(Job::ExpireTtl {
                 key,
                 written: check.mod_revision,
-                ttl: Duration::from_millis(*ttl_ms),
+                after: left.unwrap_or(Duration::from_millis(*ttl_ms)),
             });
             return jobs;
         }
@@ -92,7 +93,7 @@ impl Job {
                 }
                 return keep_probing(&registry, key, kind, script.as_ref(), schedule).await;
             }
-            Job::ExpireTtl { ttl: after, .. }
+            Job::ExpireTtl { after, .. }
             | Job::Deregister { after, .. }
             | Job::EndSession { after, .. }
             | Job::EndLockDelay { after, .. } => sleep(*after).await,

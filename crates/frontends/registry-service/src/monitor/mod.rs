@@ -1,7 +1,7 @@
 //! Runs the probes and timers of one node: in an agent or a member for its own node, in the leader of `system` for the shared one.
 //!
-//! Each is a task that is derived from the rows, and restarted when its row changes. Timers are kept nowhere else, so a new
-//! leader starts them from the beginning (NeverEarly).
+//! Each is a task that is derived from the rows, and restarted when its row changes. The shared node's timers are kept nowhere
+//! else, so a new leader starts them from the beginning (NeverEarly).
 
 mod jobs;
 mod probe;
@@ -52,11 +52,7 @@ impl Monitor {
         while self.tasks.try_join_next().is_some() {}
         for key in new.catalog.checks_changed_since(&old.catalog) {
             if key.node == self.registry.node_name() {
-                let jobs = new
-                    .catalog
-                    .check(key)
-                    .map(|check| jobs::of_check(check, new.scripts.get(&key.id)))
-                    .unwrap_or_default();
+                let jobs = new.catalog.check(key).map(|check| jobs::of_check(check, new)).unwrap_or_default();
                 self.set_jobs(Subject::Check(key.clone()), jobs, is_takeover);
             }
         }

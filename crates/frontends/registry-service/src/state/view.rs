@@ -1,6 +1,7 @@
 //! All of the registry's rows at one revision.
 
 use std::ops::Bound;
+use std::time::Duration;
 
 use etcd_machine::{Event, EventKind, KeyValue, Revision};
 use imbl::{OrdMap, OrdSet};
@@ -30,6 +31,8 @@ pub(crate) struct State {
     /// In an agent's local state only: the instances whose definitions were written here and may not be in the catalog yet, with
     /// the revision of the write. The empty id stands for the node's own checks.
     pub uncopied: OrdMap<String, Revision>,
+    /// By check id, in an agent's local state only: when the result of each TTL check expires, by [`os::since_boot`].
+    pub ttl_expiries: OrdMap<String, Duration>,
     /// Shared by all states that follow from one snapshot.
     pub renderings: Renderings,
     tombstones: Tombstones,

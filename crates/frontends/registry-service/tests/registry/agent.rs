@@ -2,13 +2,14 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::BodyExt;
 use registry_catalog::{Node, Status};
 use registry_service::{AgentSettings, DataDir, Definitions, MemberClient, MemberResponse, Registry};
-use serde_json::json;
+use serde_json::{Value, json};
 use service_kit::testing::TestCluster;
 use service_kit::{AllowList, ApiError, Outbound};
 use serving::http::full_body;
@@ -183,7 +184,7 @@ async fn an_agent_applies_its_callers_rights() {
 }
 
 #[tokio::test]
-async fn changes_during_an_outage_survive_a_crash_and_results_do_not() {
+async fn changes_during_an_outage_survive_a_power_loss_and_results_do_not() {
     let (cluster, member) = start().await;
     let (disk, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (agent, link) =
@@ -210,6 +211,45 @@ async fn changes_during_an_outage_survive_a_crash_and_results_do_not() {
 }
 
 #[tokio::test]
+async fn a_restart_keeps_the_results_of_ttl_checks_and_their_expiry() {
+    let (cluster, member) = start().await;
+    let (disk, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (agent, link) =
+        start_agent_with(&cluster, &member, |settings| settings.data_dir = DataDir::open(disk.path()).ok())
+            .await;
+    for (name, report) in [("up", "pass"), ("slow", "warn"), ("down", "fail"), ("old", "pass")] {
+        agent.register(json!({ "Name": name, "Check": { "TTL": "1h", "Status": "passing" } })).await;
+        agent.put(&format!("/v1/agent/check/{report}/service:{name}?note={name}"), json!(null)).await;
+    }
+    let session = agent.session(json!({ "Checks": ["service:up"] })).await;
+    link.is_cut.store(true, Ordering::Relaxed);
+
+    std::fs::copy(disk.path().join("althing-agent.json"), copy.path().join("althing-agent.json")).unwrap();
+    std::fs::create_dir(copy.path().join("althing-ttl-results")).unwrap();
+    for number in 0..4 {
+        let file = format!("althing-ttl-results/{number}");
+        let read = || serde_json::from_slice::<Value>(&std::fs::read(disk.path().join(&file)).ok()?).ok();
+        let has_report = || read().is_some_and(|result| result["check"]["output"] != "");
+        timing::wait_until(Duration::from_secs(60), Duration::from_millis(10), has_report).await;
+        let mut result = read().unwrap();
+        if result["check"]["output"] == "old" {
+            result["expires_at"] = json!(os::since_boot() + Duration::from_secs(1));
+        }
+        std::fs::write(copy.path().join(&file), result.to_string()).unwrap();
+    }
+    let (restarted, _link) =
+        start_agent_with(&cluster, &member, |settings| settings.data_dir = DataDir::open(copy.path()).ok())
+            .await;
+    restarted.registry.old_results_replaced().await;
+
+    member.await_status("old", "critical").await;
+    for (name, status) in [("up", "passing"), ("slow", "warning"), ("down", "critical")] {
+        assert_eq!(member.await_status(name, status).await, name);
+    }
+    assert_eq!(column(&member.get("/v1/session/list").await.body, "/ID"), [session]);
+}
+
+#[tokio::test]
 async fn a_strict_agent_repairs_the_catalog_but_leaves_overridden_tags() {
     let cluster = TestCluster::start().await;
     let member = Api::of_strict_member(&cluster);
@@ -223,8 +263,7 @@ async fn a_strict_agent_repairs_the_catalog_but_leaves_overridden_tags() {
             )
             .await;
     }
-    let is_repaired =
-        |found: &serde_json::Value| column(found, "/ServiceID") == ["web"] && found[0]["ServicePort"] == 80;
+    let is_repaired = |found: &Value| column(found, "/ServiceID") == ["web"] && found[0]["ServicePort"] == 80;
     member.watch("/v1/catalog/service/web?tag=primary", is_repaired).await;
     member.registry.deregister_node("app1").await.unwrap();
     member.watch("/v1/catalog/service/web?tag=primary", is_repaired).await;
