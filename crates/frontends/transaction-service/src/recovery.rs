@@ -30,16 +30,19 @@ knob! {
 /// Scans each participant in a task of its own, so that one that hangs delays no other. Never returns.
 pub async fn scan_repeatedly(term: &Arc<Term>) {
     loop {
-        match term.participants.targets() {
-            Ok(targets) => start_scans(term, targets),
-            Err(error) => tracing::warn!("cannot list the participants of transactions: {error}"),
-        }
+        start_scans(term);
         tokio::time::sleep(SCAN_EVERY.get()).await;
     }
 }
 
-fn start_scans(term: &Arc<Term>, targets: Vec<Target>) {
+/// Starts one scan of each participant, and the watch for twins in each new resource.
+pub fn start_scans(term: &Arc<Term>) {
+    // Locked first, so that an older list cannot remove a resource that another caller has added.
     let mut scans = term.scans();
+    let targets = match term.participants.targets() {
+        Ok(targets) => targets,
+        Err(error) => return tracing::warn!("cannot list the participants of transactions: {error}"),
+    };
     scans.retain(|target, _| targets.contains(target));
     for target in targets {
         if matches!(target, Target::Resource(_)) && !scans.contains_key(&target) {

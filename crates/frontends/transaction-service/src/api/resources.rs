@@ -19,10 +19,10 @@ use crate::participant::{BranchError, ErrorKind, Participant, within_timeout};
 use crate::participants::name_of;
 use crate::record::Record;
 use crate::resource::Resource;
-use crate::rows;
 use crate::sql::{Settings, SettingsChange};
 use crate::term::Term;
 use crate::xid::{NAME_PATTERN, check_name};
+use crate::{recovery, rows};
 
 /// The time that branches get to finish on the connections of the user that is being replaced.
 const IN_FLIGHT_WAIT: Duration = Duration::from_secs(1);
@@ -87,7 +87,7 @@ pub struct Role {
     role: String,
 }
 
-pub async fn add(term: &Term, identity: &Identity, call: &Call) -> Result<Reply, ApiError> {
+pub async fn add(term: &Arc<Term>, identity: &Identity, call: &Call) -> Result<Reply, ApiError> {
     identity.require(&[Need::Root])?;
     let Add { name, url, ca, client_certificate, roles, replace, settings } = call.json().await?;
     check_name("a resource name", &name).map_err(ApiError::invalid)?;
@@ -124,6 +124,8 @@ pub async fn add(term: &Term, identity: &Identity, call: &Call) -> Result<Reply,
     let put = ops::put(rows::resource(&name), rows::encode(&resource));
     write(term, &name, old.map_or(0, |old| old.mod_revision), put).await?;
     let view = view(term, &name, &resource)?;
+    // Until the database has this leader's claim, a copy of the cluster would count as the original.
+    recovery::start_scans(term);
     tracing::info!(target: "audit", user = identity.name(), resource = name, url = view.url, "resource added");
     Ok(Reply::ok(&View { warnings: Some(checked.warnings), ..view }))
 }
