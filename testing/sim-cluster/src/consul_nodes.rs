@@ -46,7 +46,8 @@ pub fn check(site: &mut Site) -> anyhow::Result<String> {
     let other = ports[(victim + 1) % site.setup.members];
 
     slowly("the nodes are those of the members, and alive", || check_nodes(site, other))?;
-    net::json(own, "PUT /v1/agent/service/register", &json!({ "Name": SERVICE }))?;
+    let service = json!({ "Name": SERVICE, "Check": { "TTL": "1h", "Status": "passing" } });
+    net::json(own, "PUT /v1/agent/service/register", &service)?;
     await_service(other, &[site.cluster.name(victim)])?;
     let holder = slowly("the holder has a session", || session(own))?;
     let successor = slowly("the successor has a session", || session(other))?;
@@ -74,6 +75,12 @@ pub fn check(site: &mut Site) -> anyhow::Result<String> {
     lock(&site.network).clear(key);
     site.signal(victim, Signal::CONT)?;
     site.revive(victim)?;
+    if fault == Fault::PowerLoss {
+        let checks = slowly("the node has started", || net::json(own, "GET /v1/agent/checks", &Value::Null))?;
+        let id = format!("service:{SERVICE}");
+        ensure!(checks[&id]["Status"] == "critical", "a TTL check's result outlives a reboot: {checks}");
+        net::json(own, &format!("PUT /v1/agent/check/pass/{id}"), &Value::Null)?;
+    }
     await_service(other, &[&name])?;
     await_replicas(&site.admin())?;
     Ok(format!("a lock passed on {took:.1?} after its node's {fault:?}, and the node's service came back"))

@@ -31,6 +31,7 @@ mod mix;
 mod narrow;
 mod outages;
 mod processes;
+mod races;
 mod round_trips;
 mod scenario;
 mod schedule;

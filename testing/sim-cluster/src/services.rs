@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster::Cluster;
 use operator::Machines;
-use workloads::applications::{Holders, Jobs, Orders, check_overlapping_readers};
+use workloads::applications::{Holders, Jobs, Orders, Tickets, check_overlapping_readers};
 use workloads::crowd::{HashFields, WithCrowd};
 use workloads::etcd::{Etcd, WithClients};
 use workloads::eventual::Eventual;
@@ -33,7 +33,7 @@ use crate::site::Site;
 use crate::sql::Application;
 use crate::sql::hangs::{self, Payouts};
 use crate::system_quota::SystemQuota;
-use crate::{consul_nodes, outages, round_trips};
+use crate::{consul_nodes, outages, races, round_trips};
 
 /// The service whose keyspace has no files.
 pub const MEMORY_ONLY: &str = "memory-only";
@@ -142,10 +142,26 @@ const EXTRAS: &[Service] = &[
     service!(crate::traces::SERVICE, 8, Locks).afterwards(crate::traces::check),
     service!(SYSTEM_QUOTA, 50, |cluster| SystemQuota::new(cluster)?).in_system(),
     service!(NODE_NAMES, 8, |cluster| Inserts(NodeNames(cluster.addresses("default")))).in_system(),
+    service!("memcached-tickets", 12, Tickets(Items)).on("memcached", None),
+    service!("zookeeper-tickets", 12, Tickets(Znodes("zookeeper"))).on("zookeeper", None),
+];
+
+/// Each stages its races after an ordinary workload. Few seeds allow them.
+#[rustfmt::skip]
+const RACES: &[Service] = &[
+    service!("redis-races", 25, Inserts(RedisKeys(races::redis::KEYSPACE))).on(races::redis::KEYSPACE, PLACED_REDIS).racing(races::redis::check),
+    service!("slot-races", 25, Inserts(RedisKeys(races::slots::KEYSPACE)))
+        .on(races::slots::KEYSPACE, Some("--model redis --shards 3 --replicas 3")).racing(races::slots::check),
+    service!("memcached-races", 25, Inserts(Items)).on("memcached", None).racing(races::memcached::check),
+    service!("lock-races", 25, Locks).racing(races::locks::check),
+    service!("transaction-races", 25, Transactions(["default", "placed"])).on("placed", PLACED_ETCD).in_system().racing(races::transactions::check),
+    service!("outbox-races", 25, Outbox("cache")).on("cache", PLACED_REDIS).in_system().racing(races::outbox::check),
+    service!("registry-races", 25, Inserts(Instances)).on(Holders::NODE_PORT, None).in_system().racing(races::registry::check),
+    service!("gateway-races", 25, |cluster| Inserts(Routes::new(cluster)?)).on("gateway", None).in_system().racing(races::gateway::check),
 ];
 
 pub fn all() -> impl Iterator<Item = &'static Service> {
-    [SERVICES, APPLICATIONS, EXTRAS, DIALOGUES].into_iter().flatten()
+    [SERVICES, APPLICATIONS, EXTRAS, DIALOGUES, RACES].into_iter().flatten()
 }
 
 impl Service {
@@ -187,6 +203,10 @@ impl Service {
         Service { afterwards: Some(check), ..self }
     }
 
+    const fn racing(self, check: fn(&mut Site) -> anyhow::Result<String>) -> Service {
+        self.afterwards(check).excluding(races::EXCLUDED)
+    }
+
     /// Whether it has a placed or eventual keyspace, which needs three members.
     pub fn needs_three_members(&self) -> bool {
         self.name == "keyspaces"
@@ -209,8 +229,14 @@ impl Service {
     /// Whether it can run beside `other`. Two workloads of one kind would share their keys.
     pub fn allows_service(&self, other: &Service) -> bool {
         let same_kinds = [
-            ["locks", "overlapping-readers", "traces", "hung-holders", "round-trips"].as_slice(),
-            &["gateway", "hung-backends"],
+            ["locks", "overlapping-readers", "traces", "hung-holders", "round-trips", "lock-races"]
+                .as_slice(),
+            &["gateway", "hung-backends", "gateway-races"],
+            &["memcached", "memcached-races"],
+            &["transactions", "transaction-races"],
+            &["outbox", "outbox-races"],
+            &["registry", "registry-races"],
+            &["consul-nodes", "registry-races"],
         ];
         let is_same_kind =
             same_kinds.iter().any(|kind| kind.contains(&self.name) && kind.contains(&other.name));

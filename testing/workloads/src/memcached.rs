@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use anyhow::ensure;
+use anyhow::{Context, bail, ensure};
 
+use crate::applications::Counter;
 use crate::inserts::{Set, those_below};
 use crate::net;
 
@@ -41,6 +42,29 @@ impl Set for Items {
     }
 }
 
+/// `gets`, and then `cas`.
+impl Counter for Items {
+    fn sell(&self, connection: &mut Self::Connection) -> anyhow::Result<Option<u64>> {
+        connection.get_mut().write_all(b"gets tickets\r\n")?;
+        let head = line(connection)?;
+        let (ticket, command) = if head == "END" {
+            (1, "add tickets 0 0 8".to_owned())
+        } else {
+            let unique = head
+                .strip_prefix("VALUE tickets 0 8 ")
+                .with_context(|| format!("gets was answered with {head:?}"))?;
+            let (sold, _end) = (line(connection)?, line(connection)?);
+            (sold.parse::<u64>()? + 1, format!("cas tickets 0 0 8 {unique}"))
+        };
+        connection.get_mut().write_all(format!("{command}\r\n{ticket:08}\r\n").as_bytes())?;
+        match line(connection)?.as_str() {
+            "STORED" => Ok(Some(ticket)),
+            "EXISTS" | "NOT_STORED" => Ok(None),
+            reply => bail!("`{command}` was answered with {reply:?}"),
+        }
+    }
+}
+
 pub(crate) fn log_in(mut connection: BufReader<TcpStream>) -> anyhow::Result<BufReader<TcpStream>> {
     if let Some(token) = net::token() {
         store(&mut connection, "set login 0", &format!("root {token}"))?;
@@ -49,7 +73,7 @@ pub(crate) fn log_in(mut connection: BufReader<TcpStream>) -> anyhow::Result<Buf
 }
 
 /// The value of an item that must exist.
-pub(crate) fn get(address: SocketAddr, key: &str) -> anyhow::Result<String> {
+pub fn get(address: SocketAddr, key: &str) -> anyhow::Result<String> {
     let mut connection = Items.connect(address)?;
     connection.get_mut().write_all(format!("get {key}\r\n").as_bytes())?;
     let head = line(&mut connection)?;
@@ -58,7 +82,7 @@ pub(crate) fn get(address: SocketAddr, key: &str) -> anyhow::Result<String> {
 }
 
 /// `command` ends with the item's flags.
-pub(crate) fn store(connection: &mut BufReader<TcpStream>, command: &str, value: &str) -> anyhow::Result<()> {
+pub fn store(connection: &mut BufReader<TcpStream>, command: &str, value: &str) -> anyhow::Result<()> {
     connection.get_mut().write_all(format!("{command} 0 {}\r\n{value}\r\n", value.len()).as_bytes())?;
     let reply = line(connection)?;
     ensure!(reply == "STORED", "`{command}` was answered with {reply:?}");

@@ -46,7 +46,8 @@ pub(crate) fn connect_with(address: SocketAddr, timeout: Duration) -> anyhow::Re
     Ok(stream)
 }
 
-pub(crate) fn redis(address: SocketAddr) -> anyhow::Result<redis::Connection> {
+/// A Redis connection that has logged in.
+pub fn redis(address: SocketAddr) -> anyhow::Result<redis::Connection> {
     let mut connection = redis_over(connect(address)?)?;
     if token().is_none() && route(address) != address {
         // A tunnel accepts before it has reached the member. Clients that time their commands need an established connection.

@@ -6,11 +6,13 @@ use std::net::{SocketAddr, TcpStream};
 
 use anyhow::{Context, ensure};
 
+use crate::applications::Counter;
 use crate::freshness::Feed;
 use crate::inserts::Set;
 use crate::net;
 
 const CREATE: i32 = 1;
+const DELETE: i32 = 2;
 const EXISTS: i32 = 3;
 const GET_DATA: i32 = 4;
 const SET_DATA: i32 = 5;
@@ -23,6 +25,9 @@ const CLOSE_SESSION: i32 = -11;
 const PING_XID: i32 = -2;
 const AUTH_XID: i32 = -4;
 const ANY_VERSION: i32 = -1;
+const PERSISTENT: i32 = 0;
+const EPHEMERAL: i32 = 1;
+const NODE_EXISTS: i32 = -110;
 const ALL_PERMISSIONS: i32 = 31;
 const SESSION_TIMEOUT_MS: i32 = 30_000;
 
@@ -50,10 +55,8 @@ impl Set for Znodes {
     }
 
     fn insert(&self, session: &mut Session, number: u64) -> anyhow::Result<()> {
-        let acl =
-            [&1_i32.to_be_bytes()[..], &ALL_PERMISSIONS.to_be_bytes(), &buffer(b"world"), &buffer(b"anyone")];
-        let (path, data, flags) = (path_of(number), buffer(b"data"), vec![0; 4]);
-        session.call(CREATE, &[path, data, acl.concat(), flags].concat()).map(drop)
+        ensure!(session.create(&path_of(number), b"data", PERSISTENT)?, "the node of {number} exists");
+        Ok(())
     }
 
     fn read(&self, session: &mut Session, _: u64) -> anyhow::Result<BTreeSet<u64>> {
@@ -89,6 +92,25 @@ impl Feed for Znodes {
 
     fn latest(&self, session: &mut Session) -> anyhow::Result<u64> {
         modified_at(&session.call(EXISTS, &[buffer(b"/"), vec![0]].concat())?)
+    }
+}
+
+/// An ephemeral node is the lock, and nothing else guards the write.
+impl Counter for Znodes {
+    fn sell(&self, session: &mut Session) -> anyhow::Result<Option<u64>> {
+        let [seller, tickets] = ["/seller", "/tickets"].map(|path| buffer(path.as_bytes()));
+        if !session.create(&seller, b"", EPHEMERAL)? {
+            return Ok(None);
+        }
+        session.create(&tickets, &0_i32.to_be_bytes(), PERSISTENT)?;
+        let reply = session.call(GET_DATA, &[&tickets[..], &[0]].concat())?;
+        let ticket = int(reply.get(4..).unwrap_or_default())? + 1;
+        session.call(
+            SET_DATA,
+            &[tickets, buffer(&ticket.to_be_bytes()), ANY_VERSION.to_be_bytes().into()].concat(),
+        )?;
+        session.call(DELETE, &[seller, ANY_VERSION.to_be_bytes().into()].concat())?;
+        Ok(Some(ticket.try_into()?))
     }
 }
 
@@ -148,17 +170,33 @@ impl Session {
         Ok(reply.get(4..4 + usize::try_from(int(&reply)?)?).context("a short reply")?.to_vec())
     }
 
+    /// Returns whether the node is new. `path` is encoded.
+    fn create(&mut self, path: &[u8], data: &[u8], flags: i32) -> anyhow::Result<bool> {
+        let acl =
+            [&1_i32.to_be_bytes()[..], &ALL_PERMISSIONS.to_be_bytes(), &buffer(b"world"), &buffer(b"anyone")];
+        self.request(CREATE, &[path, &buffer(data), &acl.concat(), &flags.to_be_bytes()].concat())?;
+        Ok(self.reply_among(self.xid, &[0, NODE_EXISTS])?.0 == 0)
+    }
+
     fn call(&mut self, opcode: i32, body: &[u8]) -> anyhow::Result<Vec<u8>> {
         self.request(opcode, body)?;
         self.reply(self.xid)
     }
 
     fn reply(&mut self, request: i32) -> anyhow::Result<Vec<u8>> {
+        Ok(self.reply_among(request, &[0])?.1)
+    }
+
+    /// Returns the error code, which must be an `expected` one, and the body.
+    fn reply_among(&mut self, request: i32, expected: &[i32]) -> anyhow::Result<(i32, Vec<u8>)> {
         let reply = self.receive()?;
         let (header, body) = reply.split_at_checked(REPLY_HEADER_BYTES).context("a short reply")?;
         let (xid, error) = (int(header)?, int(&header[12..])?);
-        ensure!(xid == request && error == 0, "request {request} was answered with xid {xid}, error {error}");
-        Ok(body.to_vec())
+        ensure!(
+            xid == request && expected.contains(&error),
+            "request {request} was answered with xid {xid}, error {error}"
+        );
+        Ok((error, body.to_vec()))
     }
 
     fn request(&mut self, opcode: i32, body: &[u8]) -> anyhow::Result<()> {

@@ -11,7 +11,7 @@
 //! | `unstable` | A fault may change the answers below, as when a lease expires. They count only after the faults |
 //! | `healthy` | The lines below run only after the faults |
 
-mod backend;
+pub mod backend;
 mod pattern;
 mod session;
 mod wire;

@@ -161,6 +161,7 @@ impl Operator<'_> {
         match fork.twin {
             Some(Twin::Member) => twins::run_member(production, &mut self.rng)?,
             Some(Twin::Cluster) => twins::run_cluster(production, self.clients, &mut self.sites)?,
+            Some(Twin::IdleCluster) => twins::run_beside_idle(production, &mut self.sites)?,
             None => {}
         }
         if fork.kind == Kind::Promotion && self.standby.is_none() {

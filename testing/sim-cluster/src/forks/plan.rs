@@ -76,6 +76,8 @@ pub(super) enum Twin {
     Member,
     /// A cluster on copies of all disks.
     Cluster,
+    /// The same, while production has no transactions.
+    IdleCluster,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -140,8 +142,17 @@ impl Fork {
     }
 
     fn draw(kind: Kind, rng: &mut Rng) -> Fork {
-        let twin =
-            pick(rng, &[None, None, None, Some(Twin::Member), Some(Twin::Cluster), Some(Twin::Cluster)]);
+        let twin = pick(
+            rng,
+            &[
+                None,
+                None,
+                Some(Twin::IdleCluster),
+                Some(Twin::Member),
+                Some(Twin::Cluster),
+                Some(Twin::Cluster),
+            ],
+        );
         let bystander = pick(rng, &[Bystander::New, Bystander::Old, Bystander::Away]);
         Fork { twin, bystander: (rng.below(2) == 0).then_some(bystander), ..Fork::plain(kind) }
     }

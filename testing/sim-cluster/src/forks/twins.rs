@@ -115,7 +115,18 @@ pub fn run_cluster(production: &mut Site, clients: &Clients, sites: &mut Sites) 
     await_fork(twin)
 }
 
-/// The same before the clients have registered their databases, so that the archive must show the twin.
+/// The copy lacks none of production's writes, so production must answer its claim, and must not give way.
+pub fn run_beside_idle(production: &Site, sites: &mut Sites) -> anyhow::Result<()> {
+    let last_fork =
+        || eventually(|| Ok(production.admin().json("fork list --json")?["fork"]["cause"].take()));
+    sleep(SCAN_TIME);
+    let before = last_fork()?;
+    await_fork(start_cluster(production, sites)?)?;
+    ensure!(last_fork()? == before, "an idle cluster gives way to its copy");
+    Ok(())
+}
+
+/// A copy runs before the clients have registered their databases, so that the archive must show the twin.
 pub fn run_at_archive(production: &Site, sites: &mut Sites) -> anyhow::Result<()> {
     let admin = production.admin();
     admin.insist("keyspace create system", "already exists")?;

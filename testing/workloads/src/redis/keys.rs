@@ -40,7 +40,8 @@ impl Set for RedisKeys {
 }
 
 impl Redirected {
-    pub(super) fn call(&mut self, line: &str) -> anyhow::Result<String> {
+    /// Runs a command that must succeed.
+    pub fn call(&mut self, line: &str) -> anyhow::Result<String> {
         self.first.send_lines(&[line])?;
         let address: SocketAddr = match self.first.read()? {
             Reply::Error(error) if error.starts_with("MOVED") => {
