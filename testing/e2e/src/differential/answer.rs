@@ -64,6 +64,13 @@ impl Answer {
         self.token.0.clone()
     }
 
+    /// Whether the client must log in again. A watcher learns that from its cancellation.
+    pub fn refuses_token(&self) -> bool {
+        let cancel_reason = self.messages.first().and_then(|told| told["cancel_reason"].as_str());
+        let refusal = cancel_reason.unwrap_or(&self.text);
+        ["invalid auth token", "auth store is old"].iter().any(|void| refusal.contains(void))
+    }
+
     /// Whether a range was granted, and nothing found.
     pub fn is_empty_range(&self) -> bool {
         self.text.is_empty() && self.messages.iter().all(|message| message.get("kvs").is_none())

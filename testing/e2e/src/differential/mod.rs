@@ -199,7 +199,7 @@ impl Server {
                 }
             }
             answer = send(request, self.tokens.get(user).map(String::as_str))?;
-            if !["invalid auth token", "auth store is old"].iter().any(|void| answer.text.contains(void)) {
+            if !answer.refuses_token() {
                 break;
             }
             self.tokens.remove(user);
