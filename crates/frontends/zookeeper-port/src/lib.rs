@@ -16,6 +16,7 @@ mod ensemble;
 mod failures;
 mod login;
 mod metrics;
+mod packet_writes;
 mod ports;
 mod service;
 mod words;

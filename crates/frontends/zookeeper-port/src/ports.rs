@@ -23,6 +23,7 @@ use zookeeper_store::Store;
 
 use crate::client::{Client, HANDSHAKE_TIMEOUT};
 use crate::metrics;
+use crate::packet_writes::PacketWrites;
 use crate::service::Service;
 use crate::words::Word;
 
@@ -204,6 +205,9 @@ impl Server {
 
 impl PortHandler {
     async fn serve_or_relay(self, mut stream: Box<dyn Stream>, peer: Peer) {
+        if peer.is_secure {
+            stream = Box::new(PacketWrites::new(stream));
+        }
         // A member that cannot read the catalog still answers `ruok`.
         let located = timeout(LOCATE_WAIT, self.forwarder.locate(&self.keyspace, 0)).await;
         let Ok(Ok(Some(group))) = located else { return self.server.serve(stream, peer).await };

@@ -33,6 +33,10 @@ def main() -> None:
     ann.create("/ann", bytes(500_000), acl=CREATOR_ALL_ACL)
     assert [tuple(entry.id) for entry in ann.get_acls("/ann")[0]] == [("x509", "CN=ann")]
     expect.assertRaises(NoAuthError, root.get, "/ann")
+    # If an event and a reply shared a TLS record, kazoo would get only one packet for each ping from then on.
+    root.exists("/watched", watch=lambda _: None)
+    replies = [root.create_async("/watched"), *(root.exists_async("/watched") for _ in range(50))]
+    assert replies[-1].get(timeout=60)
     for line in ("user add root:secret", "user grant-role root root", "auth enable"):
         althing(line)
     assert root.get("/ann")[0] == bytes(500_000)
