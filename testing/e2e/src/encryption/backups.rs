@@ -19,8 +19,12 @@ pub fn save(members: &Members, member: usize, written: &Written) -> anyhow::Resu
     eventually(|| client.run(&format!("snapshot save --all {} {key}", encrypted.display())))?;
     Files::read(&encrypted)?.hide(&written.markers())?;
 
+    for saved in [&encrypted, &encrypted.join("default.db")] {
+        client.run(&format!("snapshot verify {} {key}", saved.display()))?;
+    }
+
     let wrong = members.key_flag("x")?;
-    for command in ["snapshot status", "snapshot restore"] {
+    for command in ["snapshot status", "snapshot verify", "snapshot restore"] {
         client.is_refused(
             &format!("{command} {}", encrypted.display()),
             "give that key with --encryption-key-file",

@@ -1,5 +1,7 @@
 //! `althing snapshot list`, `events` and `verify`. They read a destination, and ask a cluster only which of several histories is its own.
 
+use std::path::Path;
+
 use client::Client;
 use destination::Stored;
 use keyspaces::DEFAULT;
@@ -168,7 +170,12 @@ pub async fn events(
 }
 
 pub async fn verify(client: &Client, location: &Location, is_newest_only: bool) -> Outcome {
-    let (keys, survey) = (location.key_file.keys()?, survey(location).await?);
+    let keys = location.key_file.keys()?;
+    let path = Path::new(&location.location);
+    if path.is_file() || backup_files::directory::is_backup(path) {
+        return migrate::status(client, path, keys.as_ref());
+    }
+    let survey = survey(location).await?;
     let scratch = destination::private_directory(&std::env::temp_dir())?;
     let choice @ Choice { holding, .. } = current(client, &survey).await?;
     let location = survey.location_of(holding);
