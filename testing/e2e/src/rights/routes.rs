@@ -37,7 +37,7 @@ pub(super) fn run(Teams { cluster, root }: &Teams) -> anyhow::Result<()> {
             // A transaction reports a denial as its abort.
             let is_refused =
                 matches!(status, 401 | 403) || (status == 409 && response.contains("permission denied"));
-            let shows = response.contains("secret");
+            let shows = response.contains(if *rule == "lists-id" { id.as_str() } else { "secret" });
             let holds = match expected {
                 Expected::Refused => is_refused,
                 Expected::Admitted => !is_refused,
@@ -84,10 +84,10 @@ fn expectation(rule: &str, caller: &str) -> anyhow::Result<Option<Expected>> {
         ("owner" | "private" | "setup", "ann") | ("teams", "ann" | "bob") => Expected::Done,
         ("checked" | "concealed", "ann") => Expected::Admitted,
         ("private" | "concealed", "bob") => Expected::Unknown,
-        ("listing", "ann") => Expected::Shown,
-        ("listing", "bob") => Expected::Hidden,
+        ("listing" | "lists-id", "ann") => Expected::Shown,
+        ("listing" | "lists-id", "bob") => Expected::Hidden,
         ("owner" | "checked" | "teams", "backup") => Expected::Refused,
-        ("owner" | "checked" | "teams" | "private" | "concealed" | "listing" | "setup", _) => {
+        ("owner" | "checked" | "teams" | "private" | "concealed" | "listing" | "lists-id" | "setup", _) => {
             return Ok(None);
         }
         _ => bail!("unknown rule {rule:?}"),
