@@ -72,11 +72,15 @@ def refusals(port: int, user: str, password: str) -> list[str]:
 def planned_member(report: Any) -> Iterator[tuple[Member, int]]:
     """A member with the report's flags, and the free loopback port that replaces the planned one."""
     port = free_port()
-    flags = shlex.split(re.sub(r"0\.0\.0\.0:\d+", f"127.0.0.1:{port}", " ".join(report["member_flags"])))
-    with starter.Member.cluster(program("althing-server"), flags=flags) as (server,):
-        ours = Member(server)
-        wait_until(lambda: ours.etcd.send("GET", "/readyz")[0] == 200)
-        yield ours, port
+    flags = re.sub(r"gossip=\S+", f"gossip=127.0.0.1:{free_port()}", " ".join(report["member_flags"]))
+    flags = re.sub(r"0\.0\.0\.0:\d+", f"127.0.0.1:{port}", flags)
+    with tempfile.NamedTemporaryFile("w") as key:
+        print("A" * 43 + "=", file=key, flush=True)
+        words = shlex.split(flags.replace("GOSSIP_KEY_FILE", key.name))
+        with starter.Member.cluster(program("althing-server"), flags=words) as (server,):
+            ours = Member(server)
+            wait_until(lambda: ours.etcd.send("GET", "/readyz")[0] == 200)
+            yield ours, port
 
 
 def run_commands(report: Any, ours: Member, **placeholders: str) -> str:
