@@ -36,7 +36,14 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     doctor_says(&deployment, "is an old copy")?;
     deployment.cluster.althing(0).is_refused(&format!("get --keyspace {CART} deleted"), "old copy")?;
 
+    let mut redis = deployment.cluster.redis(CART, 2)?;
+    eventually(|| redis.expect("dbsize", "1"))?;
     deployment.cluster.kill(&[0, 1])?;
+    for listing in ["dbsize", "keys *", "scan 0"] {
+        redis.send_lines(&[listing])?;
+        let reply = redis.read()?.flat();
+        ensure!(reply.contains("NOREPLICAS"), "{listing} is answered without a read quorum: {reply}");
+    }
     fs::remove_dir_all(&files)?;
     deployment.cluster.restart(&[0])?;
     doctor_says(&deployment, "has yet to copy the keys of n2")?;

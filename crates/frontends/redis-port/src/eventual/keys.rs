@@ -82,8 +82,13 @@ async fn count_existing(store: &Store, keys: &[&[u8]]) -> Result<usize> {
 
 /// The matching keys of one page, and the next cursor.
 async fn page(store: &Store, cursor: u64, filter: &Filter) -> Result<(Vec<Bytes>, Option<u64>)> {
-    let Listing { rows, next, .. } =
+    let Listing { rows, next, unreachable } =
         store.list(cursor, Source::Reachable).await.map_err(refusal::of_request)?;
+    // The reply cannot say that it is incomplete, so it is refused if a read of some key could be.
+    let options = store.options();
+    if !options.is_sloppy && unreachable.len() > usize::from(options.quorums.n() - options.quorums.r()) {
+        return Err(refusal::of_request(eventual_store::Error::Unreachable(unreachable)));
+    }
     let named = rows.into_iter().filter(|row| !row.record.is_empty() && filter.matches(&row.key));
     let has_type = |record: &anti_entropy::Record| {
         let wanted = filter.type_name.as_ref();
