@@ -3,6 +3,7 @@
 use etcd_machine::{CompareResult, CompareTarget, LeaseId, Revision, TxnRequest};
 use lock_queue::entry::{self, Entry, Hold};
 use service_kit::{Step, Store, ops};
+use sim_hooks::planted;
 
 use crate::api::{Break, Broken, Release, Released, State};
 use crate::error::LockError;
@@ -20,8 +21,9 @@ pub(crate) async fn release(table: &Table, request: &Release) -> Result<Released
         }
     };
     let released = remove_hold(table, lease, |entry, hold| {
-        request.fence.is_none_or(|fence| fence == entry.fence)
-            && request.request_id.as_ref().is_none_or(|id| *id == hold.request_id)
+        let has_fence = request.fence.is_none_or(|fence| fence == entry.fence);
+        planted!(ReleaseIgnoresFence => let has_fence = true);
+        has_fence && request.request_id.as_ref().is_none_or(|id| *id == hold.request_id)
     });
     released.await?.ok_or_else(|| table.lost())
 }

@@ -1,7 +1,7 @@
 """Compares transactions over two keyspaces with a model of docs/services/transactions.md, outbox.md and openapi.json.
 
 One client interleaves open transactions, one-shot requests, plain writes and broken locks. Only `contend` waits for a key.
-The model knows every outcome. A transaction that has lost a conflict only commits or aborts, since it may be told at any step.
+A transaction that has lost a conflict only commits or aborts, since it may be told at any step.
 """
 
 # mypy: disallow-untyped-defs
@@ -54,11 +54,13 @@ class Transaction:
     age: int
     id: str = ""
     own_id: str | None = None
-    reads: set[Key] = field(default_factory=set)
+    reads: dict[Key, str | None] = field(default_factory=dict)
     writes: dict[Key, str | None] = field(default_factory=dict)
     messages: list[Json] = field(default_factory=list)
     is_guarded: bool = False
     has_lost: bool = False
+    # A key that it found absent was written and deleted again. Either outcome is then serializable.
+    is_ambiguous: bool = False
 
     def uses(self, key: Key) -> bool:
         return key in self.reads or key in self.writes
@@ -109,7 +111,7 @@ class Transactions:
             tx.writes[key] = text if verb == "put" else None
             return operation | ({"value": text} if verb == "put" else {}), {}
         if key not in tx.writes:
-            tx.reads.add(key)
+            tx.reads[key] = value
         if verb == "get":
             return operation, {"value": value}
         guess = value if chance(0.7) else rng.choice([None, text])
@@ -130,6 +132,7 @@ class Transactions:
         if value != self.values[key]:
             for tx in self.open:
                 tx.has_lost |= key in tx.reads
+                tx.is_ambiguous |= (key, value) in tx.reads.items()
         self.values[key] = value
 
     def apply(self, tx: Transaction) -> None:
@@ -200,7 +203,7 @@ class Transactions:
         if not self.open:
             return
         tx = rng.choice(self.open)
-        if chance(0.1) or any(self.rivals(tx, key) for key in KEYS if tx.uses(key)):
+        if chance(0.1) or tx.is_ambiguous or any(self.rivals(tx, key) for key in KEYS if tx.uses(key)):
             expect(self.post(tx, "abort"), {"http": 200, "state": "aborted"})
             self.end(tx, {"http": 409, "state": "aborted"})
         elif tx.has_lost:
