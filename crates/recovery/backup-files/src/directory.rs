@@ -79,7 +79,8 @@ pub fn save<'a>(
             return Err(Failure::new(manifest.gaps().join("\n")));
         }
         let mut file = File::create(unfinished.path().join(Manifest::FILE)).map_err(cannot)?;
-        file.write_all(manifest.to_text().as_bytes()).and_then(|()| file.sync_all()).map_err(cannot)?;
+        let text = destination::sealed_text(&manifest, keys);
+        file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(cannot)?;
         sync(unfinished.path())
             .and_then(|()| fs::rename(unfinished.path(), directory))
             .and_then(|()| sync(parent))
@@ -141,6 +142,7 @@ pub fn read(
             Manifest::PARTIAL
         )));
     }
+    destination::unseal(&mut manifest, keys, &path).map_err(|error| refuse(&error))?;
     let verified = |entry: &Entry| {
         let path = directory.join(file_name(entry)?);
         let (file, name) = (formats.of_model(&entry.model).read(&path, keys)?, path.display().to_string());

@@ -22,6 +22,7 @@ mod reading;
 mod redirect;
 mod s3;
 mod scratch;
+mod secrets;
 #[cfg(test)]
 mod tests;
 mod time_limit;
@@ -45,6 +46,7 @@ pub use housekeeping::{is_fence, is_housekeeping};
 pub use manifest::{FileFormat, MANIFEST_BYTES_MAX, Source, file_name, manifest_of, subject};
 pub use reading::Listed;
 pub use scratch::private_directory;
+pub use secrets::{UnsealError, sealed_text, unseal};
 use time_limit::TimeLimit;
 pub use tls::Options as TlsOptions;
 pub use writing::Progress;

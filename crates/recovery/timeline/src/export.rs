@@ -164,9 +164,9 @@ impl Replayer {
             }
         }
         let path = directory.join(Manifest::FILE);
-        let written = File::create(&path).and_then(|mut file| {
-            file.write_all(manifest.to_text().as_bytes()).and_then(|()| file.sync_all())
-        });
+        let text = destination::sealed_text(&manifest, self.timeline.keys());
+        let written = File::create(&path)
+            .and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()));
         written.and_then(|()| File::open(directory)?.sync_all()).map_err(|error| unwritable(&path, error))?;
         Ok(manifest)
     }

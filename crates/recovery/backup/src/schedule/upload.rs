@@ -8,6 +8,7 @@ use bytes::Bytes;
 use destination::{Destination, DestinationError};
 use encryption::{FileWriter, Keyring};
 use futures_util::TryStreamExt;
+use keyspaces::Feature;
 use keyspaces::export::Export;
 use object_store::buffered::BufWriter;
 use recovery_core::scheduled_backups::WRITER_SILENCE_MAX;
@@ -55,7 +56,10 @@ pub(super) async fn upload(
     };
     let manifest = tokio::select! { manifest = keyspaces(backups, destination, name) => manifest?, never = heartbeats => never };
     let manifest = Manifest { schedule: Some(scheduled), ..manifest };
-    destination.put(name, Manifest::FILE, manifest.to_text().into()).await?;
+    let member = backups.cluster.keyspaces();
+    // Until manifests name their history, the cluster may go back to a release that reads no sealed option.
+    let keys = member.config().encryption.as_ref().filter(|_| member.has(Feature::HistoryIdentity));
+    destination.put(name, Manifest::FILE, destination::sealed_text(&manifest, keys).into()).await?;
     destination.remove(name, HEARTBEAT).await.ok(); // it goes with the backup at the latest
     Ok(manifest.gaps())
 }
