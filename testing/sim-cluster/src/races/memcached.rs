@@ -25,7 +25,7 @@ pub fn check(site: &mut Site) -> anyhow::Result<String> {
     let mut stream = net::connect(port)?;
     let pipeline = format!("get large\r\n{}set order 0 0 4\r\nlate\r\n", "mn\n".repeat(NO_OPS));
     stream.write_all(pipeline.as_bytes())?;
-    pause(site, 0, || stream.shutdown(Shutdown::Write))?;
+    pause(site, 0, || Ok(stream.shutdown(Shutdown::Write)?))?;
     io::copy(&mut stream, &mut io::sink()).ok(); // or it is reset
 
     let order = eventually(|| memcached::get(port, "order"))?;

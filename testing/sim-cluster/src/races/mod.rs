@@ -43,7 +43,7 @@ fn with_slow_disks<T>(site: &Site, nodes: &[usize], slow: Duration, work: impl F
 }
 
 /// Freezes a member once it has read what was sent to it. The clients `leave` meanwhile.
-fn pause(site: &Site, node: usize, leave: impl FnOnce() -> std::io::Result<()>) -> anyhow::Result<()> {
+fn pause(site: &Site, node: usize, leave: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
     sleep(ARRIVAL);
     site.signal(node, Signal::STOP)?;
     leave()?;

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use cluster::wait::eventually;
+use rustix::process::Signal;
 use workloads::net;
 
-use super::{large_value, pause, with_slow_disks};
+use super::{ARRIVAL, large_value, pause, with_slow_disks};
 use crate::site::Site;
 
 pub const KEYSPACE: &str = "raced";
@@ -22,7 +23,7 @@ const WRITE_LIMIT: Duration = Duration::from_millis(1200);
 
 pub fn check(site: &mut Site) -> anyhow::Result<String> {
     let ports = site.cluster.addresses(KEYSPACE);
-    let value = large_value(1200 << 10);
+    let value = large_value(2200 << 10);
     eventually(|| net::redis(ports[0])?.call(&format!("set large {value}")))?;
     for node in site.cluster.running() {
         let found = eventually(|| net::redis(ports[node])?.call("get large"))?;
@@ -33,14 +34,24 @@ pub fn check(site: &mut Site) -> anyhow::Result<String> {
     Ok("each member sent a large value whole, and dropped the work of clients that had left".to_owned())
 }
 
-/// One write stands behind a blocked command, and one also behind replies that its client has not read.
+/// Each write stands behind a command that blocks. At a follower, a read before that command still waits for the leader.
 fn leave_pipelines(site: &Site, node: usize) -> anyhow::Result<()> {
     let port = site.cluster.addresses(KEYSPACE)[node];
-    let mut streams = [net::connect(port)?, net::connect(port)?];
-    for (stream, first) in streams.iter_mut().zip(["", "get large\r\n"]) {
+    let send = |first: &str| {
+        let mut stream = net::connect(port)?;
         stream.write_all(format!("{first}blpop nothing 0.5\r\nset order late\r\n").as_bytes())?;
-    }
-    pause(site, node, || streams.iter().try_for_each(|stream| stream.shutdown(Shutdown::Write)))?;
+        anyhow::Ok(stream)
+    };
+    let others = Vec::from_iter(site.cluster.running().into_iter().filter(|other| *other != node));
+    let signal_others = |signal| others.iter().try_for_each(|other| site.signal(*other, signal));
+    let blocked = send("")?;
+    sleep(ARRIVAL);
+    signal_others(Signal::STOP)?;
+    let streams = [blocked, send("watch order\r\n")?, send("xread streams events 0\r\n")?];
+    pause(site, node, || {
+        streams.iter().try_for_each(|stream| stream.shutdown(Shutdown::Write))?;
+        signal_others(Signal::CONT)
+    })?;
     for mut stream in streams {
         io::copy(&mut stream, &mut io::sink()).ok(); // or it is reset
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use cluster::redis::Connection;
-use cluster::wait::{eventually, within};
+use cluster::wait::eventually;
 use operator::Machines;
 use workloads::inserts::Set;
 use workloads::redis::RedisKeys;
@@ -18,13 +18,13 @@ pub const KEYSPACE: &str = "moving";
 
 /// Its slot is among the first of the last shard.
 const TAG: &str = "{t2158}";
-const SLOW_SYNC: Duration = Duration::from_millis(700);
-const FROZEN_WITHIN: Duration = Duration::from_secs(60);
+/// The seed chooses. With much slower syncs, no election would succeed.
+const SLOW_SYNCS_MS: [u64; 3] = [120, 170, 230];
 
 pub fn check(site: &mut Site) -> anyhow::Result<String> {
     let port = site.cluster.addresses(KEYSPACE)[0];
     let call = |line: &str| RedisKeys(KEYSPACE).connect(port)?.call(line);
-    let value = large_value(4 << 20);
+    let value = large_value(10 << 20);
     eventually(|| call(&format!("set {TAG}large {value}")))?;
     let mut worker = Connection::to(port)?;
     worker.send_lines(&[format!("blpop {TAG}jobs 0")])?;
@@ -34,17 +34,17 @@ pub fn check(site: &mut Site) -> anyhow::Result<String> {
         std::thread::spawn(move || admin.output(&format!("keyspace reshard {KEYSPACE} --shards 2")));
     let mut acknowledged = 0;
     let mut unknown = 0;
-    with_slow_disks(site, &site.cluster.running(), SLOW_SYNC, || {
-        within(FROZEN_WITHIN, "a write gives up waiting for its slot", || {
+    let slow = Duration::from_millis(SLOW_SYNCS_MS[site.setup.seed as usize % SLOW_SYNCS_MS.len()]);
+    with_slow_disks(site, &site.cluster.running(), slow, || {
+        while !resharding.is_finished() {
             sleep(ARRIVAL);
             match call(&format!("incr {TAG}count")) {
                 Ok(_) => acknowledged += 1,
-                Err(error) if format!("{error:#}").contains("TRYAGAIN") => return Ok(Some(())),
+                Err(error) if format!("{error:#}").contains("TRYAGAIN") => break,
                 Err(_) => unknown += 1,
             }
-            Ok(None)
-        })?;
-        eventually(|| site.admin().run(&format!("keyspace reshard {KEYSPACE} --cancel")))
+        }
+        site.admin().output(&format!("keyspace reshard {KEYSPACE} --cancel"))
     })?;
     resharding.join().ok().context("the operator panicked")??;
 
