@@ -45,6 +45,10 @@ pub(super) use view::EncryptedView;
 /// Runs that gather before some are merged. More would slow reads down, fewer would rewrite rows more often.
 const RUNS_MERGED_AT: usize = 32;
 
+/// A small tree is cheap to rewrite, so it is merged sooner. Each checkpoint adds a run, which holds a descriptor and keeps dead rows.
+const SMALL_TREE_RUNS_MERGED_AT: usize = 4;
+const SMALL_TREE_BYTES_MAX: u64 = 16 << 20;
+
 /// The fewest runs that one merge takes.
 const RUNS_MERGED_MIN: usize = 2;
 
@@ -110,11 +114,14 @@ impl EncryptedTree {
     /// Makes the merge that is due, beside loads. Says whether there was one.
     pub(super) fn merge(&self) -> Result<bool, EngineError> {
         let runs = self.runs();
-        if runs.len() < RUNS_MERGED_AT {
+        if runs.len() < SMALL_TREE_RUNS_MERGED_AT {
             return Ok(false);
         }
         let sizes: Vec<_> = runs.iter().map(|run| run.info.bytes).collect();
         let spare = (self.spare_bytes)(self.path());
+        if runs.len() < RUNS_MERGED_AT && sizes.iter().sum::<u64>() > SMALL_TREE_BYTES_MAX.min(spare) {
+            return Ok(false);
+        }
         let fitting = runs_that_fit(&sizes, spare);
         // Runs that are too large together may have a result that fits, because it lacks replaced rows.
         let mut count = runs_to_merge(if self.was_insufficient(spare) { &sizes[..fitting] } else { &sizes });

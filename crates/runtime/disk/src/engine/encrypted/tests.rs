@@ -72,7 +72,13 @@ fn views_show_what_the_memory_engine_does_through_merges_clears_and_restarts() {
         }
         match number {
             4 => tree.clear().and(memory.clear()).unwrap(),
-            50 | 90 => tree = open(),
+            50 | 90 => {
+                // No view outlives a restart: the next tree would free its files.
+                for (found, expected) in views.drain(..) {
+                    assert_same(&mut rng, &found, &expected);
+                }
+                tree = open();
+            }
             110 => tree.merge_fully().unwrap(),
             _ if number % 15 == 0 => views.push((tree.view(), memory.view())),
             _ => {}
@@ -134,6 +140,26 @@ fn a_merge_of_replaced_rows_needs_room_only_for_its_result() {
     let tree = on_small_disk(directory.path(), 3);
     assert!(tree.merge().unwrap());
     assert_eq!(tree.runs().len(), 1);
+}
+
+#[test]
+fn a_small_tree_with_ever_new_keys_stays_small_unless_the_disk_lacks_room_for_a_merge() {
+    let after_churn = |spare_bytes: SpareBytes| {
+        let directory = tempfile::tempdir().unwrap();
+        let tree = EncryptedTree::open(directory.path(), keyring("a").current()).unwrap();
+        let tree = EncryptedTree { spare_bytes, ..tree };
+        for number in 1..=20 {
+            let mut batch = WriteBatch::default();
+            batch.remove(Space(1), key(number - 1));
+            batch.put(Space(1), key(number), vec![1; 10_000].into());
+            load(&tree, batch);
+            tree.merge().unwrap();
+        }
+        tree.runs().iter().map(|run| run.info.bytes).collect::<Vec<_>>()
+    };
+    let sizes = after_churn(|_| u64::MAX);
+    assert!(sizes.len() <= 3 && sizes.iter().sum::<u64>() < 40_000, "{sizes:?}");
+    assert_eq!(after_churn(|_| 0).len(), 20);
 }
 
 #[test]
