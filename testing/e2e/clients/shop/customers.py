@@ -15,7 +15,7 @@ from http.client import HTTPException
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qs, urlsplit
 
-from parts import Cluster, request
+from parts import Cluster
 from starter import wait_until
 
 INITIAL_STOCK = {"lamp": 10_000, "desk": 10_000, "piano": 3}
@@ -51,7 +51,7 @@ class Customers:
     def send(self, order: Order, **headers: str) -> bool:
         port = random.choice(self.cluster.healthy).ports["gateway"]
         try:
-            order.statuses.append(request(port, "PUT", f"/shop/orders/{order.id}", order.item, **headers).status)
+            order.statuses.append(self.cluster.request(port, "PUT", f"/shop/orders/{order.id}", order.item, **headers).status)
         except (OSError, HTTPException):
             order.statuses.append(0)
         return order.is_answered()

@@ -7,7 +7,7 @@ import re
 import signal
 import subprocess
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from email.message import Message
 from http.client import HTTPConnection
@@ -25,14 +25,15 @@ class Response:
     text: str
 
 
+def exchange(connection: HTTPConnection, method: str, path: str, body: str | None, headers: dict[str, str]) -> Response:
+    connection.request(method, path, body, headers)
+    response = connection.getresponse()
+    return Response(response.status, response.headers, response.read().decode())
+
+
 def request(port: int, method: str, path: str, body: str | None = None, **headers: str) -> Response:
-    connection = HTTPConnection("127.0.0.1", port, timeout=20)
-    try:
-        connection.request(method, path, body, headers)
-        response = connection.getresponse()
-        return Response(response.status, response.headers, response.read().decode())
-    finally:
-        connection.close()
+    with closing(HTTPConnection("127.0.0.1", port, timeout=20)) as connection:
+        return exchange(connection, method, path, body, headers)
 
 
 @contextmanager
@@ -50,16 +51,19 @@ def frozen(*pids: int) -> Iterator[None]:
 
 
 class Cluster:
-    def __init__(self, members: list[Member]) -> None:
+    def __init__(self, members: Sequence[Member]) -> None:
         self.members = members
         self.healthy = members
         self.environment = {"ALTHING_ENDPOINTS": ",".join(it.url for it in members)}
         self.wait_until_ready()
 
+    def request(self, port: int, method: str, path: str, body: str | None = None, **headers: str) -> Response:
+        return request(port, method, path, body, **headers)
+
     def wait_until_ready(self) -> None:
         paths = ["/readyz", "/althing/v1/gateway/ready", "/althing/v1/transactions"]
         wait_until(
-            lambda: all(request(it.client_port, "GET", path).status == 200 for it in self.members for path in paths),
+            lambda: all(self.request(it.client_port, "GET", path).status == 200 for it in self.members for path in paths),
             what="every member is ready",
             despite=(OSError,),
         )
@@ -70,7 +74,7 @@ class Cluster:
         responses: list[Response] = []
 
         def is_answered() -> bool:
-            responses.append(request(self.healthy[0].client_port, method, path, text))
+            responses.append(self.request(self.healthy[0].client_port, method, path, text))
             return responses[-1].status < 500
 
         wait_until(is_answered, what=f"{path} is answered", despite=(OSError,))
