@@ -5,13 +5,16 @@
 //!      └─────▶ reliability/ledger.jsonl, for a campaign ────┘
 //! ```
 //!
-//! The parts are the rows of the tier `evidence` in the table of checks.
+//! The parts are the rows of the tier `evidence` in the table of checks, and the rows that the services' `maturity` depends on.
 //! A part passes only if its program succeeded and printed the figures that show it. Anything else is recorded as a failure.
 //! The benchmarks keep their own figures, and write their own page.
 
 pub mod campaigns;
+mod checks;
 mod comparison;
+mod coverage;
 mod figures;
+mod maturity;
 pub mod outside;
 pub mod pages;
 mod programs;
@@ -42,6 +45,9 @@ pub struct EvidenceArgs {
     /// Only these parts [default: all that have not passed at this commit]
     #[arg(value_parser = PossibleValuesParser::new(Part::all().map(Part::name)))]
     parts: Vec<String>,
+    /// Only the checks that Stable needs besides the part `cluster`, as far as they have not passed at this commit
+    #[arg(long, conflicts_with = "parts")]
+    maturity: bool,
     /// Test this optimised build, instead of making the package's binary
     #[arg(long, value_name = "FILE")]
     althing: Option<PathBuf>,
@@ -51,7 +57,7 @@ pub struct EvidenceArgs {
     /// Build nothing, and take althing, althing-plain, e2e, sim-cluster, nemesis, bench and stock-client from here, as far as they are needed
     #[arg(long, value_name = "DIR")]
     programs: Option<PathBuf>,
-    /// The commit that the given althing was built from; for the part `cluster`, the given sim-cluster
+    /// The commit that the given althing was built from; for the parts `cluster` and `marks/…`, the given sim-cluster
     #[arg(long, requires = "built")]
     commit: Option<String>,
     /// The longest that a campaign runs. In `sim`, each protocol is a campaign of five minutes or less
@@ -82,6 +88,8 @@ pub enum Method {
     Comparison,
     Campaign(campaigns::Runner),
     Benchmarks,
+    /// The command of a row of another tier.
+    Check,
 }
 
 /// Runs the parts, and saves each result and the pages as soon as it has them. A part that fails does not stop the others.
@@ -92,8 +100,8 @@ pub fn run(args: &EvidenceArgs) -> anyhow::Result<()> {
     let mut programs = Programs::new(args)?;
     let results = Results::load()?;
     let mut parts = Vec::new();
-    for part in Part::all() {
-        if args.parts.is_empty() && results.has_passed(part.name(), &programs.commit(part.server())?) {
+    for part in Part::all().filter(|part| !args.maturity || part.is_check()) {
+        if args.parts.is_empty() && is_done(part, &results, &mut programs)? {
             println!("{} has already passed at this commit", part.name());
         } else if args.parts.is_empty() || args.parts.iter().any(|name| name == part.name()) {
             parts.push(part);
@@ -102,6 +110,15 @@ pub fn run(args: &EvidenceArgs) -> anyhow::Result<()> {
     // All at once: a missing program must not replace a result, and a build must not disturb a measurement.
     for part in &parts {
         part.programs().into_iter().try_for_each(|program| programs.provide(program))?;
+        for server in [Program::Althing, Program::Plain].into_iter().filter(|it| part.programs().contains(it))
+        {
+            ensure!(
+                part.is_check() || programs.identity(server)?.build != "development",
+                "{} is a development build, and the part {} is of what ships",
+                programs.path(server).display(),
+                part.name()
+            );
+        }
     }
     let commits = parts.iter().map(|part| programs.commit(part.server())).collect::<Result<Vec<_>, _>>()?;
     let begun = Instant::now();
@@ -135,6 +152,7 @@ pub fn run_row(row: &'static Row) -> anyhow::Result<()> {
     let parts = vec![Part::of(row).expect("it is a row of the evidence").name().to_owned()];
     run(&EvidenceArgs {
         parts,
+        maturity: false,
         althing: None,
         plain: None,
         programs: None,
@@ -144,10 +162,21 @@ pub fn run_row(row: &'static Row) -> anyhow::Result<()> {
     })
 }
 
+/// A check that has passed on another kind of build runs again.
+fn is_done(part: Part, results: &Results, programs: &mut Programs) -> anyhow::Result<bool> {
+    let has_passed = results.has_passed(part.name(), &programs.commit(part.server())?);
+    if !has_passed || !part.is_check() {
+        return Ok(has_passed);
+    }
+    programs.provide(part.server())?;
+    Ok(results.0[part.name()].build == Some(programs.identity(part.server())?.build))
+}
+
 fn run_and_save(part: Part, commit: String, programs: &Programs, args: &EvidenceArgs) -> anyhow::Result<()> {
-    let version = (part.server() == Program::Althing).then(|| programs.version()).transpose()?;
+    let identity = programs.identity(part.server())?;
+    let version = Some(identity.version);
     let sha256 = Some(command::sha256(programs.path(part.server()))?);
-    let outcome = part.run(programs, &commit, args).unwrap_or_else(|error| {
+    let mut outcome = part.run(programs, &commit, args).unwrap_or_else(|error| {
         eprintln!("error: {error:#}");
         Outcome::default()
     });
@@ -156,8 +185,15 @@ fn run_and_save(part: Part, commit: String, programs: &Programs, args: &Evidence
     let cores = std::thread::available_parallelism()?.get();
     let skipped =
         campaigns::protocol_names().filter(|name| part.kind() == Some(Kind::Sim) && !args.selects(name));
-    let earlier = Results::load()?.earlier_commits(part.name(), &commit, skipped);
-    Results::save(part.name(), Record { commit, earlier, version, sha256, date, cores, outcome })?;
+    let mut results = Results::load()?;
+    let earlier = results.earlier_commits(part.name(), &commit, skipped);
+    if part.kind() == Some(Kind::Cluster)
+        && let Some(last) = results.0.remove(part.name()).filter(|last| last.version == version)
+    {
+        outcome.coverage.inherit(last.outcome.coverage);
+    }
+    let build = Some(identity.build);
+    Results::save(part.name(), Record { commit, earlier, version, build, sha256, date, cores, outcome })?;
     pages::write()?;
     ensure!(has_passed, "{} is recorded as failed", part.name());
     Ok(())
@@ -180,8 +216,14 @@ impl Part {
     }
 
     fn of(row: &'static Row) -> Option<Part> {
-        let [Step::Evidence(method)] = row.steps[..] else { return None };
-        Some(Part { row, method })
+        match row.steps[..] {
+            [Step::Evidence(method)] => Some(Part { row, method }),
+            _ => maturity::needs(row.name).then_some(Part { row, method: Method::Check }),
+        }
+    }
+
+    fn is_check(self) -> bool {
+        matches!(self.method, Method::Check)
     }
 
     /// On the command line, and in the saved results.
@@ -193,13 +235,17 @@ impl Part {
     fn kind(self) -> Option<Kind> {
         match self.method {
             Method::Campaign(runner) => Some(runner.kind()),
-            Method::Suite(_) | Method::Comparison | Method::Benchmarks => None,
+            Method::Suite(_) | Method::Comparison | Method::Benchmarks | Method::Check => None,
         }
     }
 
     /// The program that has the code under test.
     fn server(self) -> Program {
-        if self.method.build() == Build::Dist { Program::Althing } else { Program::SimCluster }
+        let is_simulated = match self.method {
+            Method::Check => checks::command_of(self.row).0 == Program::SimCluster,
+            method => method.build() != Build::Dist,
+        };
+        if is_simulated { Program::SimCluster } else { Program::Althing }
     }
 
     fn programs(self) -> Vec<Program> {
@@ -207,6 +253,7 @@ impl Part {
             Method::Suite(suite) => suite.programs(),
             Method::Campaign(campaigns::Runner::Nemesis) => &[Program::Nemesis],
             Method::Benchmarks => &[Program::Plain, Program::Bench, Program::StockClient],
+            Method::Check => &[checks::command_of(self.row).0],
             Method::Campaign(_) | Method::Comparison => &[],
         };
         [&[self.server()], drivers].concat()
@@ -218,6 +265,7 @@ impl Part {
             Method::Comparison => comparison::run(programs.path(Program::Althing)),
             Method::Campaign(runner) => runner.run(programs, commit, args),
             Method::Benchmarks => benchmarks(programs, commit),
+            Method::Check => checks::run(self.row, programs),
         }
     }
 }
@@ -252,6 +300,8 @@ mod tests {
             ("kazoo sim --althing a --commit c --minutes 2", true),
             ("cluster --programs p --commit c", true),
             ("--programs p --althing a --commit c", true),
+            ("limits/etcd --programs p --commit c", true),
+            ("--maturity kazoo", false),
             ("--althing a", false),
             ("benchmarks --althing a --plain b --commit c", true),
             ("--plain b", false),

@@ -7,10 +7,11 @@ use clap::Args;
 use cluster::tools::{self, Althing};
 
 use crate::redis::programs::valkey;
-use crate::registry::setup::conda_program;
+use crate::registry::setup::{PY_CONSUL, conda_program};
 use crate::zookeeper::java;
 
-const PYTHON_PACKAGES: &[&str] = &["redis==8.2.1", "pymemcache==4.0.0", "kazoo==2.11.0"];
+const PYTHON_PACKAGES: &[&str] =
+    &["redis==8.2.1", "pymemcache==4.0.0", "kazoo==2.11.0", PY_CONSUL, "dtmcli==1.7.7.0"];
 const NODE_PACKAGES: &[&str] = &["ioredis@6.2", "redis@6.4"];
 
 /// `e2e client-faults`.
@@ -24,12 +25,12 @@ pub struct ClientFaultsOptions {
 /// Runs the suite.
 ///
 /// # Errors
-/// A client cannot be installed, or a rolling restart loses or doubles work.
+/// A client cannot be installed, or a fault does more harm than the manual says.
 pub fn run(althing: &Althing, options: &ClientFaultsOptions) -> anyhow::Result<()> {
     let missing = |name| format!("{name} cannot be had");
     let scripts = tools::scripts_dir().join("clients/faults");
     let python = tools::python_with("python-client-faults", PYTHON_PACKAGES)
-        .context(missing("redis-py, pymemcache or kazoo"))?;
+        .context(missing("a client for Python"))?;
     let node = tools::node_modules_with(NODE_PACKAGES).context(missing("ioredis or node-redis"))?;
     let counters =
         tools::go_program(&scripts.join("etcd_counters.go")).context(missing("etcd's Go client"))?;

@@ -97,6 +97,11 @@ fn simulations() -> Vec<Vec<Row>> { vec![
         full("cluster/redis-followers", 3 * MIN).runs("$sim-cluster --seeds 30 --service redis-followers --service redis-fallback"),
         full("cluster/traces", 2 * MIN).runs("$sim-cluster --seeds 10 --service traces"),
         full("cluster/subscribers", 5 * MIN).runs("$sim-cluster --seeds 20 --service subscribers"),
+        full("marks/ports", MIN).runs("$sim-cluster --seeds 3 --plain --members 4 --service redis-races --service slot-races --service memcached-races --service zookeeper-tickets"),
+        full("marks/coordination", MIN).runs("$sim-cluster --seed 1 --plain --members 3 --service lock-races --service transaction-races --service outbox-races"),
+        full("marks/discovery", MIN).runs("$sim-cluster --seed 1 --plain --members 3 --service registry-races --service gateway-races --service gateway-api"),
+        full("marks/hangs", MIN).runs("$sim-cluster --seed 1 --plain --with knobs --with buggify --members 3 --service subscribers --service hung-holders"),
+        full("marks/twin", MIN).runs("$sim-cluster --seed 6 --plain --members 3 --forks --service sagas"),
         full("cluster/fresh-seeds", 15 * MIN).runs("$sim-cluster --minutes 15"),
     ]),
     guarding("sim-cluster sim-env sim-hooks workloads", [
@@ -138,7 +143,7 @@ fn sources() -> Vec<Vec<Row>> { vec![
             .guards("fuzz crates/base crates/consensus crates/wire"),
     ],
     vec![
-        gate("docs/claims", 5 * S).calls(docs::check).guards("*.rs docs/ reliability/"),
+        gate("docs/claims", 5 * S).calls(docs::check).guards("*.rs Cargo.toml README.md docs/ reliability/"),
         gate("docs/links", 2 * S).calls(book::check).guards("*.md docs/"),
         gate("docs/runbook-syntax", 2 * S).runs("python3 -B testing/e2e/runbooks/test_runbooks.py").guards("docs/ testing/e2e/runbooks"),
         gate("docs/client-faults", S).runs("python3 -B testing/e2e/clients/faults/test_books.py").runs("python3 -B testing/e2e/clients/faults/page.py")
@@ -198,6 +203,7 @@ fn redis() -> Vec<Vec<Row>> { vec![
     ]),
     guarding("memcached-port redis-machine redis-store testing/e2e/clients/python_pymemcache.py", [
         quick("memcached/smoke", 30 * S).runs("$e2e memcached").needs(&[MEMCCAPABLE]),
+        full("memcached/generated", 2 * MIN).runs("$e2e generated memcached").needs(&[Package("memcached")]).guards("testing/e2e/clients/generated"),
         full("memcached/all", MIN).runs("$e2e memcached --all").needs(&[MEMCCAPABLE]),
     ]),
     guarding("anti-entropy eventual-store eventual-service", [
@@ -210,19 +216,22 @@ fn redis() -> Vec<Vec<Row>> { vec![
 fn services() -> Vec<Vec<Row>> { vec![
     guarding("zookeeper-machine zookeeper-store zookeeper-port", [
         gate("zookeeper/smoke", 10 * S).runs("$e2e zookeeper"),
-        full("zookeeper/features", 8 * MIN).runs("$e2e zookeeper features settings kazoo differential").needs(&[Package("zookeeper")]),
+        full("zookeeper/features", 8 * MIN).runs("$e2e zookeeper features settings kazoo").needs(&[Package("zookeeper")]),
+        full("zookeeper/generated", MIN).runs("$e2e zookeeper differential").needs(&[Package("zookeeper")]),
         full("zookeeper/clients", 10 * MIN).runs("$e2e zookeeper cli curator crashes import patroni").needs(&[Package("zookeeper")]),
         full("engines", 10 * MIN).runs("$e2e engines").needs(&[Micromamba]).guards("examples/engines"),
     ]),
     guarding("registry-catalog registry-service registry-agent registry-gossip", [
         gate("registry/crashes", 30 * S).runs("$e2e registry crashes"),
         full("registry/member-nodes", 2 * MIN).runs("$e2e registry member-nodes rabbitmq").needs(&[Root]),
+        full("registry/generated", MIN).runs("$e2e registry generated").needs(&[Micromamba]),
         full("registry/all", 15 * MIN).runs("$e2e registry").needs(&[Micromamba, NPM]),
         full("gossip", 5 * MIN).runs("$e2e gossip --all").guards("swim gossip"),
     ]),
     guarding("gateway-proxy gateway-control gateway-routes gateway-process nginx-import", [
         quick("gateway/smoke", 45 * S).runs("$e2e gateway").needs(&[NGINX]),
         full("gateway/all", 15 * MIN).runs("$e2e gateway --all").needs(&[NGINX, NPM, Tool("wrk", "wrk")]),
+        full("gateway/generated", MIN).runs("$e2e gateway --generated").needs(&[NGINX, OPENSSL]),
         full("gateway/frozen", 3 * MIN).runs("$e2e gateway --frozen").guards("balancing"),
         full("gateway/planted-bugs", 15 * MIN).calls(nginx_guards::check).on(PLANTED_SERVER.build).needs(&[NGINX, OPENSSL])
             .guards("planted-server testing/e2e/clients/gateway"),
@@ -238,6 +247,7 @@ fn services() -> Vec<Vec<Row>> { vec![
             .runs("$e2e transactions clients --mysql -- --deadlines -k deadlines"),
         full("transactions/go", 2 * MIN).runs("$e2e transactions go").needs(&[GO]).guards("clients/go"),
         full("transactions/generated", 5 * MIN).runs("$e2e transactions generated").needs(&[GO, NPM]).guards("docs/openapi.json"),
+        full("transactions/model", 2 * MIN).runs("$e2e generated transactions").guards("testing/e2e/clients/generated"),
         full("transactions/bank", 6 * MIN).runs("$e2e transactions bank"),
         full("transactions/forks", 6 * MIN).runs("$e2e fork-drill")
             .guards("crates/recovery quorum-repair clients/python testing/e2e/clients/forks testing/e2e/src/fork_drill.rs"),
@@ -253,6 +263,8 @@ fn services() -> Vec<Vec<Row>> { vec![
     ]),
     guarding("clients/rust examples/shop examples/coordination testing/e2e/clients/shop", [
         gate("shop/short", 2 * MIN).runs("python3 -B testing/e2e/clients/shop/run.py $althing").on(Shop).sharing(AllLanes),
+        gate("shop/soak-judges", S).runs("python3 -B testing/e2e/clients/shop/test_soak.py"),
+        full("shop/soak", 65 * MIN).runs("$e2e soak --althing $release").needs(&[Root, IP, Package("nftables")]),
         full("shop/databases", 9 * MIN).runs("python3 -B testing/e2e/clients/shop/run.py $althing --databases --minutes 5").needs(OF_SUITES),
     ]),
     guarding("clients/ lock-service transaction-service", [
@@ -261,8 +273,10 @@ fn services() -> Vec<Vec<Row>> { vec![
     ]),
     vec![
         gate("locks", 15 * S).runs("$e2e locks").guards("lock-queue lock-index lock-service lock-job"),
+        full("locks/model", 2 * MIN).runs("$e2e generated locks").guards("lock-queue lock-index lock-service testing/e2e/clients/generated"),
         full("lock-queues", 10 * MIN).runs("$e2e lock-queues").guards("lock-queue lock-index lock-service testing/e2e/clients/lock_queues.py"),
         gate("sagas", 30 * S).runs("$e2e sagas").guards("saga-core saga-service testing/e2e/clients/python_dtmcli.py"),
+        full("sagas/model", 2 * MIN).runs("$e2e generated sagas").guards("saga-core saga-service testing/e2e/clients/generated"),
         full("tracing", 2 * MIN).runs("$e2e tracing").guards("trace-spans trace-service"),
     ],
     guarding("anomaly-core anomaly-service testing/e2e/clients/anomaly_accuracy.py", [
@@ -320,6 +334,17 @@ fn clusters() -> Vec<Vec<Row>> { vec![
         full("placement/forwarding", 5 * MIN).runs("$e2e placement forwarding scan stopping transactions"),
         full("placement/moves", 10 * MIN).runs("$e2e placement growth moves survivors"),
         full("placement/healing", 15 * MIN).runs("$e2e placement healing lasting"),
+    ]),
+    guarding("budget capacity testing/e2e/clients/limits", [
+        full("limits/etcd", 3 * MIN).runs("$e2e limits etcd --althing $release").guards("etcd-store etcd-port"),
+        full("limits/redis", 3 * MIN).runs("$e2e limits redis --althing $release").guards("redis-store redis-port"),
+        full("limits/memcached", 2 * MIN).runs("$e2e limits memcached --althing $release").guards("memcached-port"),
+        full("limits/zookeeper", 2 * MIN).runs("$e2e limits zookeeper --althing $release").guards("zookeeper-store zookeeper-port"),
+        full("limits/locks", 2 * MIN).runs("$e2e limits locks --althing $release").guards("lock-index lock-service"),
+        full("limits/transactions", 2 * MIN).runs("$e2e limits transactions --althing $release").guards("transaction-service"),
+        full("limits/registry", 2 * MIN).runs("$e2e limits registry --althing $release").guards("registry-catalog registry-service"),
+        full("limits/gateway", 2 * MIN).runs("$e2e limits gateway --althing $release").guards("gateway-control gateway-proxy"),
+        full("limits/sagas", 2 * MIN).runs("$e2e limits sagas --althing $release").guards("saga-service"),
     ]),
     guarding("budget serving scheduler", [
         gate("budgets", 20 * S).runs("$e2e budgets").needs(&[Root]),

@@ -9,6 +9,7 @@ use report::campaign::{self, Begun, Campaign, Cases, Failed, Kind};
 use serde::Deserialize;
 
 use super::EvidenceArgs;
+use super::coverage::Coverage;
 use super::programs::{Program, Programs};
 use super::results::Outcome;
 use crate::command::{self, root};
@@ -75,7 +76,7 @@ impl Runner {
     ) -> anyhow::Result<Outcome> {
         let has_passed = match self {
             Runner::Protocols => protocols(programs.path(Program::Althing), commit, args),
-            Runner::Cluster => cluster(programs.path(Program::SimCluster), commit, args.minutes),
+            Runner::Cluster => return cluster(programs.path(Program::SimCluster), commit, args.minutes),
             Runner::Nemesis => nemesis(programs, commit, args.minutes),
         }?;
         Ok(Outcome { has_passed, ..Outcome::default() })
@@ -116,7 +117,7 @@ fn protocol_runs(minutes_max: u32) -> impl Iterator<Item = (Vec<&'static str>, u
     consensus.chain(others).map(move |(run, minutes)| (run, minutes.min(minutes_max)))
 }
 
-fn cluster(sim_cluster: &Path, commit: &str, minutes: u32) -> anyhow::Result<bool> {
+fn cluster(sim_cluster: &Path, commit: &str, minutes: u32) -> anyhow::Result<Outcome> {
     let begun = Begun::now();
     let mut search = Command::new(sim_cluster);
     search.args(["--minutes", &minutes.to_string(), "--keep-going", "--json"]);
@@ -126,7 +127,8 @@ fn cluster(sim_cluster: &Path, commit: &str, minutes: u32) -> anyhow::Result<boo
     // What has run counts, also if the search itself broke off.
     let is_clean = record(Campaign { threads, ..campaign }, commit)?;
     ensure!(is_whole, "sim-cluster ended with {}, and without a summary of its seeds", finished.status);
-    Ok(is_clean && finished.status.success())
+    let coverage = Coverage::read(&finished.output).context("sim-cluster has not named its marks")?;
+    Ok(Outcome { has_passed: is_clean && finished.status.success(), coverage, ..Outcome::default() })
 }
 
 /// Also returns whether the summary counts the seeds that were read.

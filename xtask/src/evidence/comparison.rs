@@ -54,7 +54,7 @@ struct Recovery {
 pub fn run(althing: &Path) -> anyhow::Result<Outcome> {
     let output =
         command::output(Command::new(althing).args(ARGUMENTS.split(' ')).args(["--json", "--svg", PLOTS]))?;
-    Ok(Outcome { has_passed: true, figures: read(&output)? })
+    Ok(Outcome { has_passed: true, figures: read(&output)?, ..Outcome::default() })
 }
 
 fn read(output: &str) -> anyhow::Result<Figures> {

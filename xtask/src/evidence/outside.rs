@@ -139,7 +139,11 @@ impl Suite {
         let count = |name: &str| figures.get(name).and_then(serde_json::Number::as_u64);
         let has_all_figures = fill(self.summary, &figures).is_some();
         let is_clean = count("passed") != Some(0) && count("failed").is_none_or(|failed| failed == 0);
-        Outcome { has_passed: finished.status.success() && has_all_figures && is_clean, figures }
+        Outcome {
+            has_passed: finished.status.success() && has_all_figures && is_clean,
+            figures,
+            ..Outcome::default()
+        }
     }
 }
 

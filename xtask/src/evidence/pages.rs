@@ -5,6 +5,7 @@ use std::fs;
 use anyhow::{Context, ensure};
 use report::campaign::{Campaign, Kind};
 
+use super::maturity::sections;
 use super::results::{Record, Results, abbreviated};
 use super::{Method, Part, comparison, figures};
 use crate::command::root;
@@ -14,7 +15,10 @@ use crate::{ledger, parts, simulation};
 type Section = fn(&Results, &[Campaign]) -> String;
 
 /// Each page, the name of its section, and what stands there.
-const PAGES: [(&str, &str, Section); 3] = [
+const PAGES: [(&str, &str, Section); 6] = [
+    ("README.md", "services", sections::services),
+    ("docs/concepts/why.md", "maturity", sections::levels),
+    ("docs/reference/maturity.md", "checks", sections::details),
     ("docs/reference/tested-with.md", "suites", |results, _| suites(results)),
     ("docs/internals/reliability.md", "campaigns", campaigns),
     ("docs/internals/protocols/README.md", "comparison", |results, _| compared(results)),

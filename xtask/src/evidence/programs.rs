@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, ensure};
+use serde::Deserialize;
 
 use super::EvidenceArgs;
 use crate::command::output;
@@ -37,6 +38,14 @@ pub struct Programs {
     provided: BTreeMap<Program, PathBuf>,
 }
 
+/// A server's version, and its kind of build.
+#[derive(Deserialize)]
+pub struct Identity {
+    #[serde(rename = "althing")]
+    pub version: String,
+    pub build: String,
+}
+
 impl Programs {
     /// # Errors
     /// The repository does not have the given commit.
@@ -57,7 +66,7 @@ impl Programs {
     /// Finds or builds a program.
     ///
     /// # Errors
-    /// It is not where it was said to be, the build fails, or a server is the wrong kind of build.
+    /// It is not where it was said to be, the build fails, or the baseline is the wrong kind of build.
     pub fn provide(&mut self, program: Program) -> anyhow::Result<()> {
         if self.provided.contains_key(&program) {
             return Ok(());
@@ -68,20 +77,12 @@ impl Programs {
         );
         let path = self.given(program).map_or_else(|| program.build(), Ok)?;
         ensure!(path.is_file(), "there is no program at {}", path.display());
-        if matches!(program, Program::Althing | Program::Plain) {
-            let version = output(Command::new(path.canonicalize()?).arg("version"))?;
-            ensure!(
-                program != Program::Plain || !version.contains("profile-guided"),
-                "{} is profile-guided, and the baseline is the plain build",
-                path.display()
-            );
-            ensure!(
-                !version.contains("development build"),
-                "{} is a development build, and evidence is of what ships",
-                path.display()
-            );
-        }
         self.provided.insert(program, path.canonicalize()?);
+        ensure!(
+            program != Program::Plain || self.identity(program)?.build != "profile-guided",
+            "{} is profile-guided, and the baseline is the plain build",
+            path.display()
+        );
         Ok(())
     }
 
@@ -103,13 +104,20 @@ impl Programs {
         git(&[&["log", "-1", "--format=%H"][..], &SOURCES].concat())
     }
 
-    /// The version that `althing` prints.
+    /// What a server that has been provided says of itself. `sim-cluster` has the version of its commit.
     ///
     /// # Errors
-    /// It prints none.
-    pub fn version(&self) -> anyhow::Result<String> {
-        let line = output(Command::new(self.path(Program::Althing)).arg("--version"))?;
-        Ok(line.split_whitespace().nth(1).context("--version prints no version")?.to_owned())
+    /// It names no version.
+    pub fn identity(&self, server: Program) -> anyhow::Result<Identity> {
+        if server == Program::SimCluster {
+            let manifest = git(&["show", &format!("{}:Cargo.toml", self.commit(server)?)])?;
+            let version = manifest.lines().find_map(|line| line.strip_prefix("version = "));
+            let version = version.context("Cargo.toml has no version")?.trim_matches('"').to_owned();
+            return Ok(Identity { version, build: "simulator".to_owned() });
+        }
+        let printed = output(Command::new(self.path(server)).args(["version", "--json"]))?;
+        serde_json::from_str(&printed)
+            .context("`althing version --json` names no version or no kind of build")
     }
 
     fn given(&self, program: Program) -> Option<PathBuf> {

@@ -8,6 +8,7 @@ use report::campaign::Campaign;
 use serde::{Deserialize, Serialize};
 
 use super::Part;
+use super::coverage::Coverage;
 use super::figures::Figures;
 use crate::command::root;
 
@@ -27,10 +28,13 @@ pub(super) struct Record {
     /// The simulated protocols that have not run at `commit`, each with the commit at which it last ran.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub earlier: BTreeMap<String, String>,
-    /// What `althing --version` printed. Pages name the commit instead, because a build between releases has the number of one.
+    /// Of the program that has the code under test. Pages name the commit too, because a build between releases has the number of one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// Of the program that has the code under test.
+    /// Of that program: `profile-guided`, `release`, `development` or `simulator`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub build: Option<String>,
+    /// Of that program.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sha256: Option<String>,
     pub date: String,
@@ -46,6 +50,8 @@ pub(super) struct Outcome {
     pub has_passed: bool,
     #[serde(default, skip_serializing_if = "Figures::is_empty")]
     pub figures: Figures,
+    #[serde(flatten)]
+    pub coverage: Coverage,
 }
 
 impl Record {

@@ -8,8 +8,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 
-WORKERS = 4
-COUNTERS = 3
+from promises import COUNTERS, WORKERS
 
 
 def say(line: str) -> None:

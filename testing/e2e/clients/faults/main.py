@@ -22,11 +22,11 @@ from pathlib import Path
 
 import books
 import page
+import promises
 from starter import wait_until
 from systems import Althing, Command, Etcd, Machine, System, Valkey
 
 HERE = Path(__file__).parent
-ROLLING_RESTART = "Rolling restart"
 # How long applications get to resume once the system is healthy again.
 RESUME_SECONDS = 20
 
@@ -92,7 +92,7 @@ def partition(system: System, machine: Machine) -> None:
 Fault = Callable[[System, Machine], None]
 # Each column's fault, and how often it hits every machine. A leader stays until it is hit, so every column hits one.
 COLUMNS: dict[str, tuple[Fault, int]] = {
-    ROLLING_RESTART: (restart, 5),
+    promises.ROLLING_RESTART: (restart, 5),
     "Kill": (kill, 1),
     "Freeze": (freeze, 1),
     "Partition": (partition, 1),
@@ -124,12 +124,14 @@ def run_column(system: System, rows: list[Row], column: str) -> list[books.Cell]
 
 
 def run_system(system: System, rows: list[Row]) -> list[page.Result]:
-    results = [page.Result(client=row.client, job=row.job, server=system.name, cells={}) for row in rows]
+    results = [page.Result(client=row.client, job=row.job, server=system.name, cells={}, broken_promises=[]) for row in rows]
     try:
         system.start()
         for column in COLUMNS:
             for result, cell in zip(results, run_column(system, rows, column), strict=True):
                 result["cells"][column] = cell
+                if isinstance(system, Althing):
+                    result["broken_promises"] += promises.broken(result["client"], result["job"], column, cell)
                 print(f"{column}, {result['client']} on {system.name}: {cell}", flush=True)
     except Exception:
         for log in [*system.directory.glob("*.log"), *system.directory.glob("*/servers.log")]:
@@ -140,6 +142,7 @@ def run_system(system: System, rows: list[Row]) -> list[page.Result]:
 
 def rows_of(system: System, flags: argparse.Namespace) -> list[Row]:
     python = [sys.executable, "-B", str(HERE / "applications.py")]
+    services = [sys.executable, "-B", str(HERE / "services.py")]
     node = ["node", str(HERE / "queues.js")]
     sentinels = system.addresses(26379 if isinstance(system, Valkey) else 6379)
     redis = [
@@ -159,6 +162,11 @@ def rows_of(system: System, flags: argparse.Namespace) -> list[Row]:
         Row("Curator", "lock", ["java", "Mutex", system.addresses(2181)]),
         *etcd,
         Row("`consul lock`", "lock", ["bash", HERE / "consul_lock.sh", flags.consul]),
+        Row("py-consul", "counters", [*services, "py-consul", system.addresses(2379)]),
+        Row("urllib, through the gateway", "counters", [*services, "gateway", system.addresses(2379)]),
+        Row("`althing.lock`", "lock", [*services, "lock", system.addresses(2379)]),
+        Row("`althing.transact`", "transactions", [*services, "transact", system.addresses(2379)]),
+        Row("dtmcli", "sagas", [*services, "dtmcli", system.addresses(2379)]),
     ]
 
 
@@ -182,9 +190,8 @@ def main() -> None:
     print(page.table(results))
     if flags.save:
         page.save(results)
-    restarts = [(row["client"], row["cells"][ROLLING_RESTART]) for row in rows if row["server"] == Althing.name]
-    harmed = [client for client, cell in restarts if cell["lost"] or cell["doubled"]]
-    assert not harmed, f"a rolling restart has lost or doubled work of {', '.join(harmed)}"
+    broken = {row["client"]: row["broken_promises"] for row in rows if row["broken_promises"]}
+    assert not broken, f"the manual promises more: {broken}"
 
 
 if __name__ == "__main__":

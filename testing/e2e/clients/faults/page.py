@@ -19,6 +19,7 @@ class Result(TypedDict):
     job: str
     server: str
     cells: dict[str, Cell]
+    broken_promises: list[str]
 
 
 class Results(TypedDict):

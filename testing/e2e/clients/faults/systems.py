@@ -117,7 +117,7 @@ class Althing(System):
 
     name = "Althing"
     subnet = 1
-    PORTS = (("redis", 6379), ("memcached", 11211), ("zookeeper", 2181), ("gossip", 8301))
+    PORTS = (("redis", 6379), ("memcached", 11211), ("zookeeper", 2181), ("gossip", 8301), ("gateway", 8080))
 
     def version(self) -> str:
         said = output(self.programs, "--version")
@@ -125,7 +125,8 @@ class Althing(System):
 
     def commands(self, machine: Machine) -> Sequence[Command]:
         ports = [f"--listen={name}={machine.address}:{port}" for name, port in self.PORTS]
-        return [[self.programs, "serve", *self.etcd_flags(machine), *ports, f"--gossip-key-file={self.directory}/gossip.key"]]
+        flags = [f"--gossip-key-file={self.directory}/gossip.key", f"--allow-outbound={self.client_address}/32"]
+        return [[self.programs, "serve", *self.etcd_flags(machine), *ports, *flags]]
 
     def start(self) -> None:
         (self.directory / "gossip.key").write_bytes(base64.b64encode(os.urandom(32)))

@@ -4,6 +4,7 @@
 import unittest
 
 from books import Cell, audit
+from promises import ROLLING_RESTART, broken
 
 
 def audited(*lines: str) -> Cell:
@@ -34,6 +35,14 @@ class Audit(unittest.TestCase):
     def test_one_stuck_counter_is_a_pause(self) -> None:
         cell = audited("counted a 1", "counted b 1", "error reset", "counted b 2", "counted b 3")
         self.assertEqual((cell["pause_seconds"], cell["has_resumed"], cell["errors"]), (4, False, 1))
+
+    def test_only_a_crash_excuses_a_repeat_and_nothing_excuses_a_lost_write(self) -> None:
+        repeated, lost = audited("counted a 1", "counted a 3"), audited("counted a 1", "counted a 1")
+        self.assertEqual(broken("kazoo", "counters", "Kill", repeated), [])
+        self.assertEqual(broken("kazoo", "counters", ROLLING_RESTART, repeated), ["Rolling restart: 1 doubled"])
+        self.assertEqual(broken("ours", "transactions", "Kill", repeated), ["Kill: 1 doubled"])
+        self.assertEqual(broken("kazoo", "counters", "Freeze", lost), ["Freeze: 1 lost"])
+        self.assertEqual(broken("dtmcli", "sagas", "Kill", audited("counted a 1", "error")), ["Kill: it has not resumed"])
 
 
 if __name__ == "__main__":

@@ -35,6 +35,9 @@ pub struct GatewayOptions {
     /// Only a frozen backend, beside HAProxy's leastconn
     #[arg(long, conflicts_with_all = ["all", "sites"])]
     frozen: bool,
+    /// Only generated sites and requests, beside nginx
+    #[arg(long, conflicts_with_all = ["all", "sites", "frozen"])]
+    generated: bool,
 }
 
 /// # Errors
@@ -42,6 +45,9 @@ pub struct GatewayOptions {
 pub fn run(althing: &Althing, options: &GatewayOptions) -> anyhow::Result<()> {
     if options.frozen {
         return long::frozen_backend(althing);
+    }
+    if options.generated {
+        return nginx::search(althing, nginx::MEDIUM);
     }
     if options.sites {
         return long::sites(althing);

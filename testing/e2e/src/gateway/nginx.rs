@@ -7,6 +7,7 @@ use cluster::tools::{self, Althing};
 
 /// Numbers of random configurations. Their seeds are fixed, so a run fails only after a change.
 pub(super) const SHORT: u32 = 6;
+pub(super) const MEDIUM: u32 = 30;
 pub(super) const LONG: u32 = 300;
 
 /// Fails if the gateway admits a random request that nginx refuses, or differs in a way that the import has not named.

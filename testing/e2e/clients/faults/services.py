@@ -1,0 +1,155 @@
+"""Applications on the HTTP services: `services.py CLIENT ADDRESSES KEY`. They print the events of `books.py`."""
+
+import itertools
+import json
+import queue
+import sys
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from urllib.request import Request, urlopen
+
+from applications import repeat, say
+from promises import COUNTERS
+
+sys.path.insert(0, str(Path(__file__).parents[4] / "clients/python/src"))
+
+# This machine, as the members reach it.
+OWN_ADDRESS = "10.0.1.254"
+
+
+def serve(answer: Callable[[str], object]) -> str:
+    """Returns the address of a service that answers each POST by its path."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            body = json.dumps(answer(self.path.split("?")[0])).encode()
+            self.send_response_only(200)
+            self.send_header("Content-Length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(body)
+
+    server = ThreadingHTTPServer((OWN_ADDRESS, 0), Handler)
+    threading.Thread(target=server.serve_forever).start()
+    return f"{OWN_ADDRESS}:{server.server_port}"
+
+
+def lock(members: list[str], key: str) -> None:
+    import althing
+
+    def hold(client: althing.Client) -> None:
+        with althing.lock(key, client=client) as held:
+            for _ in range(4):
+                held.check()
+                say(f"holds {held.fence}")
+                time.sleep(0.05)
+
+    for first in range(len(members)):
+        repeat(partial(hold, althing.Client(members[first:] + members[:first])), 0)
+
+
+def transact(members: list[str], key: str) -> None:
+    """Each transaction raises a counter and publishes its value. The reader of the messages counts too."""
+    import althing
+    from redis import Sentinel
+
+    client = althing.Client(members)
+    redis = Sentinel([(it.split(":")[0], 6379) for it in members]).master_for("redis")
+    committed = received = value = 0
+
+    def work(tx: althing.Transaction) -> None:
+        nonlocal value
+        value = int(tx.get(key) or 0) + 1
+        tx.put(key, str(value))
+        tx.publish(key, value, to="list")
+
+    def increment() -> None:
+        nonlocal committed
+        with suppress(althing.AlreadyCommitted):
+            althing.transact(work, client=client, id=f"{key}-{committed}")
+        committed += 1
+        say(f"counted key {value}")
+
+    def receive() -> None:
+        nonlocal received
+        for message in redis.lrange(key, received, -1):
+            received += 1
+            say(f"counted messages {int(message)}")
+
+    repeat(increment, 0.1)
+    repeat(receive, 0.2)
+
+
+def dtmcli(members: list[str], key: str) -> None:
+    """One saga at a time, which is not submitted again once it has been acknowledged. So a lost saga stops the application."""
+    from dtmcli import saga, utils
+
+    calls: queue.SimpleQueue[str] = queue.SimpleQueue()
+    service = serve(calls.put)
+    turns = itertools.cycle(members)
+    finished = 0
+
+    def order() -> None:
+        nonlocal finished
+        steps = [f"/{finished}/pay", f"/{finished}/ship"]
+        transaction = saga.Saga(f"http://{next(turns)}/api/dtmsvr", f"{key}-{finished}")
+        for step in steps:
+            transaction.add({}, f"http://{service}{step}", f"http://{service}/undo")
+        # A repeat is refused once the saga has ended.
+        with suppress(utils.DTMFailureError):
+            transaction.submit()
+        for step in steps:
+            # A step may be called again, which its barrier would ignore.
+            while calls.get() != step:
+                pass
+        finished += 1
+        say(f"counted sagas {finished}")
+
+    repeat(order, 0.1)
+
+
+def py_consul(_: list[str], key: str) -> None:
+    """It talks to the local agent."""
+    from consul import Consul
+
+    def increment(client: Consul, name: str) -> None:
+        entry = client.kv.get(name)[1] or {"Value": 0, "ModifyIndex": 0}
+        value = int(entry["Value"]) + 1
+        if client.kv.put(name, str(value), cas=entry["ModifyIndex"]):
+            say(f"counted {name} {value}")
+
+    for number in range(COUNTERS):
+        repeat(partial(increment, Consul(), f"{key}-{number}"), 0.1)
+
+
+def gateway(members: list[str], key: str) -> None:
+    """The backend has the counters. The clients take the members' gateways in turn."""
+    counts: Counter[str] = Counter()
+
+    def count(path: str) -> int:
+        counts[path] += 1
+        return counts[path]
+
+    route = json.dumps({"host": key, "backends": serve(count)}).encode()
+    urlopen(Request(f"http://{members[0]}/althing/v1/routes/{key}", route, {"Content-Type": "application/json"}, method="PUT")).close()
+    turns = itertools.cycle(it.split(":")[0] for it in members)
+
+    def increment(name: int) -> None:
+        with urlopen(Request(f"http://{next(turns)}:8080/{name}", b"", {"Host": key}), timeout=5) as response:
+            say(f"counted {name} {int(response.read())}")
+
+    for number in range(COUNTERS):
+        repeat(partial(increment, number), 0.1)
+
+
+if __name__ == "__main__":
+    library, servers, key_name = sys.argv[1:]
+    applications = {"lock": lock, "transact": transact, "dtmcli": dtmcli, "py-consul": py_consul, "gateway": gateway}
+    applications[library](servers.split(","), key_name)
+    threading.Event().wait()
