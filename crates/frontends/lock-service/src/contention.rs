@@ -15,12 +15,12 @@ use sim_hooks::{planted, reached};
 use tokio::time::Instant;
 use types::sync::lock;
 
+use crate::candidates::Candidates;
 use crate::error::LockError;
-use crate::listing;
 use crate::table::Keyspace;
 
 const SAMPLE_EVERY: Duration = Duration::from_secs(5);
-/// A sample reads the name of every leased key. The pause after it is at least this many times as long.
+/// A sample may read the name of every leased key. The pause after it is at least this many times as long.
 const PAUSE_FACTOR: u32 = 200;
 const STALL_AFTER: Duration = Duration::from_secs(60);
 /// A leader keeps its lock for good, and seldom has this many standbys.
@@ -32,7 +32,7 @@ pub(crate) struct Contention(Mutex<BTreeMap<String, Sample>>);
 
 #[derive(Clone, Default)]
 struct Sample {
-    revision: Revision,
+    candidates: Candidates,
     /// Only the keyspace's leader counts its locks, so that each counts once.
     is_leader: bool,
     locks: BTreeMap<String, Standstill>,
@@ -133,21 +133,17 @@ fn is_among(stalls: &[Stall], keyspace: &str, name: &str) -> bool {
 }
 
 impl Sample {
-    fn advance(mut self, keyspace: &Keyspace) -> Result<Sample, LockError> {
-        let revision = keyspace.store.revision();
+    fn advance(self, keyspace: &Keyspace) -> Result<Sample, LockError> {
         let is_leader = keyspace.store.leading_epoch().is_some();
-        if revision == self.revision {
+        if keyspace.store.revision() == self.candidates.revision {
             return Ok(Sample { is_leader, ..self });
         }
-        let mut names = listing::names(&keyspace.store, "")?;
-        names.retain(|name, leases| *leases > 1 || self.locks.contains_key(name));
         let mut locks = BTreeMap::new();
-        for name in listing::busiest(names) {
-            let Some(queue) = listing::load(keyspace, &name)? else { continue };
-            let standstill = Standstill::observe(self.locks.remove(&name), &queue, Instant::now());
-            locks.extend(standstill.map(|standstill| (name, standstill)));
-        }
-        Ok(Sample { revision, is_leader, locks })
+        let candidates = self.candidates.search(keyspace, &self.locks, |name, queue| {
+            let standstill = Standstill::observe(self.locks.get(name).cloned(), queue, Instant::now());
+            locks.extend(standstill.map(|standstill| (name.to_owned(), standstill)));
+        })?;
+        Ok(Sample { candidates, is_leader, locks })
     }
 }
 

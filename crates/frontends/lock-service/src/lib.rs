@@ -10,6 +10,7 @@
 
 mod acquire;
 pub mod api;
+mod candidates;
 mod contention;
 mod deadlock;
 mod error;
