@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use service_kit::{ApiError, Feature, Host, Store};
+use service_kit::{ApiError, Feature, Host, Pacer, Store};
 use sim_hooks::planted;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -38,6 +38,7 @@ pub struct Term {
     pub writer: RecordWriter,
     pub participants: Participants,
     pub outbox: Outbox,
+    pub pacer: Pacer,
     pub metrics: Arc<Metrics>,
     /// Notified when one of its tasks has panicked, or a request has broken an invariant. The next epoch then takes over from the durable records.
     pub panicked: Arc<Notify>,
@@ -118,6 +119,7 @@ impl Term {
             retention: leader.retention,
             process_started: leader.started,
             panicked: Arc::default(),
+            pacer: Pacer::default(),
             fence,
             last_sequence: AtomicU64::new(0),
             is_closing: AtomicBool::new(false),
@@ -254,6 +256,9 @@ impl Term {
             }
         }
         self.store.admit(rows::OPEN.as_bytes(), b"")?;
+        if self.pacer.is_pacing() && record.targets.iter().any(|target| self.is_lagging(target)) {
+            return Err(self.pacer.refuse().into());
+        }
         self.with_census(&open, |census| {
             census.check_user(record.user.as_deref())?;
             census.check_targets(&record.targets).map(|()| census.count(&record))
@@ -262,6 +267,12 @@ impl Term {
         let (live, inbox) = Live::new(record);
         open.insert(id, live.clone());
         Ok(Admission::New(live, inbox))
+    }
+
+    /// Only the replicas on this member can tell.
+    fn is_lagging(&self, target: &Target) -> bool {
+        let Target::Keyspace(name) = target else { return false };
+        self.host.keyspace(name).is_ok_and(|store| store.handle().is_lagging())
     }
 
     /// Refuses participants for which too many transactions wait.
