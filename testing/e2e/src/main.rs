@@ -35,6 +35,8 @@ enum Suite {
     },
     /// Thousands of generated requests to real etcd and to Althing, as JSON and as gRPC; answers must be equal.
     Differential(e2e::differential::DifferentialOptions),
+    /// Generated requests to three members, beside real memcached or a model of locks, transactions or sagas.
+    Generated(e2e::generated::GeneratedOptions),
     /// Certificates from OpenSSL, presented to real etcd and to Althing; both must accept the same ones.
     Certificates,
     /// Move a real etcd into Althing, running and from a file; everything must be there.
@@ -113,12 +115,16 @@ enum Suite {
     Transactions(e2e::transactions::TransactionsOptions),
     /// Orders on PostgreSQL and MariaDB stay exact through forced promotions, a restore and starts from copied disks.
     ForkDrill(e2e::fork_drill::ForkDrillOptions),
+    /// An hour of the shop, stock clients and routine faults on a secured cluster; its resources must level off.
+    Soak(e2e::soak::SoakOptions),
     /// A request of OpenTelemetry's SDK through the gateway to the store is one trace, with a slow disk on its critical path.
     Tracing,
     /// Garbage, wrong directories, full disks, flipped bits: a clear error each, and nothing lost.
     BadInput,
     /// Short of descriptors, memory or disk, a member refuses with the cause; a failed replica stops alone.
     Budgets,
+    /// A service at its largest documented size, one step past it, and under overload; needs an optimised build.
+    Limits(e2e::limits::LimitsOptions),
     /// Each port in turn has a greedy client; no member ends, and the other clients keep their leases and sessions.
     Neighbours(e2e::budgets::neighbours::NeighboursOptions),
     /// While a busy keyspace's sync hangs, its member answers PING, reads another keyspace and keeps leases alive.
@@ -155,6 +161,7 @@ fn main() -> anyhow::Result<()> {
             e2e::etcdctl::compare(&althing, keep.as_deref(), against_itself, proxied, secure)
         }
         Suite::Differential(options) => e2e::differential::run(&althing, &options),
+        Suite::Generated(options) => e2e::generated::run(&althing, &options),
         Suite::Certificates => e2e::certificates::run(&althing),
         Suite::Import(options) => e2e::import::run(&althing, &options),
         Suite::Moving(options) => e2e::moving::run(&althing, &options),
@@ -197,9 +204,11 @@ fn main() -> anyhow::Result<()> {
         Suite::Engines(options) => e2e::engines::run(&althing, &options),
         Suite::Settings => e2e::settings::run(&althing),
         Suite::Transactions(options) => e2e::transactions::run(&althing, &options),
+        Suite::Soak(options) => e2e::soak::run(&althing, &options),
         Suite::ForkDrill(options) => e2e::fork_drill::run(&althing, &options),
         Suite::Tracing => e2e::tracing::run(&althing),
         Suite::Budgets => e2e::budgets::run(&althing),
+        Suite::Limits(options) => e2e::limits::run(&althing, &options),
         Suite::Neighbours(options) => e2e::budgets::neighbours::run(&althing, &options),
         Suite::NarrowPeers(options) => e2e::narrow_peers::run(&althing, &options),
         Suite::HungSync => e2e::hung_sync::run(&althing),

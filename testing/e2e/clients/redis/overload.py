@@ -4,17 +4,15 @@
 
 import asyncio
 import base64
-import socket
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import suppress
 from typing import NamedTuple
 
 from member import Member, new_member
 from starter import free_port, wait_until
-from wire import allow_many_connections, post
+from wire import allow_many_connections, exchange, post
 
 OVERLOAD_SECONDS = 8
 PATIENCE_SECONDS = 1
@@ -26,7 +24,6 @@ SCANNED_KEYS = 10_000
 SHORT_SCRIPT_ROUNDS = 200_000
 # It outlasts its budget in the log, and holds the shard.
 LONG_SCRIPT_ROUNDS = 2_000_000
-REPLY_BYTES_MAX = 4096
 HTTP_OK = b"HTTP/1.1 200"
 
 
@@ -36,21 +33,9 @@ class Request(NamedTuple):
     success: bytes
 
     async def succeeds(self, patience: float = PATIENCE_SECONDS) -> bool:
-        """With asyncio's streams, the retries would take more CPU time than the member has."""
-        loop = asyncio.get_running_loop()
-        woken = asyncio.Event()
-        with suppress(OSError), socket.socket() as link:
-            timer = loop.call_later(patience, woken.set)
-            link.connect(("127.0.0.1", self.port))
-            link.sendall(self.text)
-            loop.add_reader(link.fileno(), woken.set)
-            await woken.wait()
-            loop.remove_reader(link.fileno())
-            timer.cancel()
-            return loop.time() < timer.when() and link.recv(
-                REPLY_BYTES_MAX, socket.MSG_DONTWAIT
-            ).startswith(self.success)
-        return False
+        began = time.monotonic()
+        reply = await exchange(self.port, self.text, patience) or b""
+        return time.monotonic() < began + patience and reply.startswith(self.success)
 
 
 async def closed_loop(write: Request, clients: int, seconds: float) -> float:

@@ -3,11 +3,13 @@
 import asyncio
 import json
 import resource
-from collections.abc import AsyncIterator
+import socket
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
 Link = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 BROKEN = (OSError, asyncio.IncompleteReadError)
+REPLY_BYTES_MAX = 4096
 
 
 def allow_many_connections() -> None:
@@ -31,6 +33,28 @@ async def answers(link: Link, request: bytes, expected: bytes) -> bool:
     return (await reader.readline()).startswith(expected)
 
 
-def post(path: str, body: object) -> bytes:
+async def exchange(port: int, request: bytes, patience: float, is_enough: Callable[[bytes], bool] = bool) -> bytes | None:
+    """The start of the reply, which is cut short if the connection ends. `None` if the client has given up.
+
+    With asyncio's streams, a crowd's retries would take more CPU time than the members have.
+    """
+    loop = asyncio.get_running_loop()
+    reply = b""
+    with socket.socket() as link:
+        link.setblocking(False)
+        link.connect_ex(("127.0.0.1", port))
+        try:
+            async with asyncio.timeout(patience):
+                await loop.sock_sendall(link, request)
+                while not is_enough(reply) and (part := await loop.sock_recv(link, REPLY_BYTES_MAX)):
+                    reply += part
+        except TimeoutError:
+            return None
+        except ConnectionError:
+            pass
+    return reply
+
+
+def post(path: str, body: object, method: str = "POST") -> bytes:
     text = json.dumps(body)
-    return f"POST {path} HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-length: {len(text)}\r\n\r\n{text}".encode()
+    return f"{method} {path} HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-length: {len(text)}\r\n\r\n{text}".encode()
