@@ -247,7 +247,7 @@ fn services() -> Vec<Vec<Row>> { vec![
             .runs("$e2e transactions clients --mysql -- --deadlines -k deadlines"),
         full("transactions/go", 2 * MIN).runs("$e2e transactions go").needs(&[GO]).guards("clients/go"),
         full("transactions/generated", 5 * MIN).runs("$e2e transactions generated").needs(&[GO, NPM]).guards("docs/openapi.json"),
-        full("transactions/model", 2 * MIN).runs("$e2e generated transactions").guards("testing/e2e/clients/generated"),
+        full("models/transactions", 2 * MIN).runs("$e2e generated transactions").guards("testing/e2e/clients/generated"),
         full("transactions/bank", 6 * MIN).runs("$e2e transactions bank"),
         full("transactions/forks", 6 * MIN).runs("$e2e fork-drill")
             .guards("crates/recovery quorum-repair clients/python testing/e2e/clients/forks testing/e2e/src/fork_drill.rs"),
@@ -273,10 +273,10 @@ fn services() -> Vec<Vec<Row>> { vec![
     ]),
     vec![
         gate("locks", 15 * S).runs("$e2e locks").guards("lock-queue lock-index lock-service lock-job"),
-        full("locks/model", 2 * MIN).runs("$e2e generated locks").guards("lock-queue lock-index lock-service testing/e2e/clients/generated"),
+        full("models/locks", 2 * MIN).runs("$e2e generated locks").guards("lock-queue lock-index lock-service testing/e2e/clients/generated"),
         full("lock-queues", 10 * MIN).runs("$e2e lock-queues").guards("lock-queue lock-index lock-service testing/e2e/clients/lock_queues.py"),
         gate("sagas", 30 * S).runs("$e2e sagas").guards("saga-core saga-service testing/e2e/clients/python_dtmcli.py"),
-        full("sagas/model", 2 * MIN).runs("$e2e generated sagas").guards("saga-core saga-service testing/e2e/clients/generated"),
+        full("models/sagas", 2 * MIN).runs("$e2e generated sagas").guards("saga-core saga-service testing/e2e/clients/generated"),
         full("tracing", 2 * MIN).runs("$e2e tracing").guards("trace-spans trace-service"),
     ],
     guarding("anomaly-core anomaly-service testing/e2e/clients/anomaly_accuracy.py", [

@@ -90,7 +90,7 @@ pub const SERVICES: &[Service] = &[
     Service {
         name: "Locks",
         readme: ["[Locks](docs/services/locks.md) with fences", "4,096 waiters each"],
-        comparisons: &["locks/model", "differential"],
+        comparisons: &["models/locks", "differential"],
         workloads: &["locks"],
         crates: "lock-",
         clients: &["`althing.lock`"],
@@ -100,7 +100,7 @@ pub const SERVICES: &[Service] = &[
     Service {
         name: "Transactions",
         readme: ["[Transactions](docs/services/transactions.md) across databases, with an outbox", "No common snapshot"],
-        comparisons: &["transactions/model"],
+        comparisons: &["models/transactions"],
         workloads: &["transactions", "sql", "outbox"],
         crates: "transaction-",
         clients: &["`althing.transact`"],
@@ -110,7 +110,7 @@ pub const SERVICES: &[Service] = &[
     Service {
         name: "Sagas",
         readme: ["[Sagas](docs/services/sagas.md)", "HTTP only"],
-        comparisons: &["sagas/model"],
+        comparisons: &["models/sagas"],
         workloads: &["sagas"],
         crates: "saga-",
         clients: &["dtmcli"],
