@@ -37,9 +37,6 @@ pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// the session's timeout.
 const SILENCE_MAX: Duration = Duration::from_secs(40);
 
-/// A client that closes its side sooner after a request has not waited for the reply, and so has not given up on it.
-const PATIENCE_MIN: Duration = Duration::from_millis(150);
-
 /// The least room for one read.
 const READ_BYTES: usize = 8 << 10;
 
@@ -74,7 +71,6 @@ pub(crate) struct Client<'a> {
     written: usize,
     needs_flush: bool,
     pending: Option<Pending<'a>>,
-    pending_since: types::Time,
     /// The name for the trace of the next batch.
     batch_name: Option<&'static str>,
     /// Whether a packet has come since the last check for silence.
@@ -140,7 +136,6 @@ impl<'a> Client<'a> {
             written: 0,
             needs_flush: false,
             pending: None,
-            pending_since: types::Time::default(),
             batch_name: None,
             is_heard: false,
             has_logged_quota: false,
@@ -191,7 +186,6 @@ impl<'a> Client<'a> {
             let (now, was_full) = (self.service.store.now(), !self.connection.wants_input());
             if let Some(action) = self.connection.step(now) {
                 self.pending = Some(self.start(action));
-                self.pending_since = now;
                 continue;
             }
             let has_room_again = was_full && self.connection.wants_input();
@@ -290,8 +284,9 @@ impl<'a> Client<'a> {
                 Poll::Ready(0) if !self.service.is_serving() => {
                     return Err(io::ErrorKind::UnexpectedEof.into());
                 }
-                Poll::Ready(0) if self.waits_at_late_replica() => {
-                    sim_hooks::reached!("a ZooKeeper client gives up at a late replica");
+                // Its requests would delay those of clients that still wait. ZooKeeper drops a closed connection's requests too.
+                Poll::Ready(0) if self.service.store.node().is_lagging() => {
+                    sim_hooks::reached!("a ZooKeeper client leaves a late replica");
                     return Err(io::ErrorKind::UnexpectedEof.into());
                 }
                 Poll::Ready(0) => self.connection.finish(),
@@ -300,13 +295,6 @@ impl<'a> Client<'a> {
             }
         }
         Ok(())
-    }
-
-    fn waits_at_late_replica(&self) -> bool {
-        let store = &self.service.store;
-        self.pending.is_some()
-            && store.now().since(self.pending_since) >= PATIENCE_MIN
-            && store.node().is_lagging()
     }
 
     /// `None` unless the input had a whole packet.
