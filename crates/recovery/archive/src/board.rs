@@ -65,7 +65,7 @@ pub(crate) struct Heard {
     pub(crate) wall_ms: i64,
     /// Only if this member has taken it.
     pub(crate) taken: Option<Taken>,
-    at: Instant,
+    pub(crate) at: Instant,
 }
 
 /// When this member began to take a cut.

@@ -96,9 +96,15 @@ impl Driver {
 
     fn take_news(&mut self) {
         let archive = self.archive.clone();
-        for Heard { cut, wall_ms, taken, .. } in
+        for Heard { cut, wall_ms, taken, at } in
             archive.board.cuts_after(self.cut.as_ref().map_or(i64::MIN, |it| it.time_ms))
         {
+            // A deposed writer that stored a cut from its successor's time would look like a second cluster.
+            let has_other_leader =
+                cut.points.iter().any(|point| point.group.0 == 0 && point.leader != archive.cluster.me());
+            if at > self.opened.confirmed_at && (taken.is_none() || has_other_leader) {
+                continue;
+            }
             if self.cut.as_ref().is_none_or(|last| last.catalog != cut.catalog) {
                 self.layout = archive.layout_of(&cut.catalog);
                 self.sources.retain(|group, _| self.layout.logged.contains_key(group));

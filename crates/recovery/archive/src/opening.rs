@@ -16,6 +16,7 @@ use recovery_core::archive::{
 use service_kit::ApiError;
 use sim_hooks::{planted, reached};
 use timeline::{Survey, Timeline, marker, time};
+use tokio::time::Instant;
 use types::sync::lock;
 use types::with_sources;
 
@@ -30,6 +31,8 @@ pub(crate) struct Opened {
     pub(crate) settings: Settings,
     /// The cluster's last fork, as the index names it.
     pub(crate) fork: Option<Fork>,
+    /// A quorum has confirmed that this member still led at this time.
+    pub(crate) confirmed_at: Instant,
 }
 
 /// The timeline, its new writer, and what that one goes on from.
@@ -56,6 +59,7 @@ impl Archive {
     pub(crate) async fn open(&self, epoch: u64, stop: Option<Stop>) -> Result<Opened, Error> {
         let (keyspaces, settings) = (self.cluster.keyspaces(), self.settings());
         let mut opening = Opening::new(settings, time::now_ms(), self.board.has_met_writer(), stop);
+        let confirmed_at = Instant::now();
         self.confirm_leadership(epoch).await?;
         let record = Record::read(keyspaces)?;
         let Claim { mut home, writer, head } = match &record.ancestry {
@@ -81,7 +85,7 @@ impl Archive {
         index.fork = fork.as_ref().map(serde_json::to_value).transpose()?;
         let writer =
             Writer::new(self.now(), writer, index, opening.wall_ms(), settings, timeline.current_key());
-        Ok(Opened { timeline, home, writer, settings, fork })
+        Ok(Opened { timeline, home, writer, settings, fork, confirmed_at })
     }
 
     /// For a cluster without a recorded timeline.
