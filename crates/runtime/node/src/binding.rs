@@ -87,6 +87,11 @@ pub trait Binding: Send + 'static {
         false
     }
 
+    /// The kind of a sheddable write. While writes wait, their kinds take turns.
+    fn flow(_command: &CommandOf<Self>) -> u64 {
+        0
+    }
+
     /// The state is open, and nothing has been applied in this run.
     fn opened(&mut self, _machine: &Self::Machine, _protocol: ProtocolNumber) {}
 

@@ -31,6 +31,7 @@
 mod admission;
 mod batches;
 mod commit_times;
+mod flows;
 mod log_cache;
 mod memory_log;
 mod notices;

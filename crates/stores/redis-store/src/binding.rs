@@ -1,5 +1,7 @@
 //! Runs the machine on a node, and passes its events on.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::mem::discriminant;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Duration, Instant};
 
@@ -87,6 +89,25 @@ impl Binding for RedisBinding {
         let (mut cursor, mut args) = (batch.commands.cursor(), Vec::new());
         let is_for_operators = |spec: &Spec| spec.has(flag::ADMIN) || spec.name.ends_with("|kill");
         !(cursor.read(&mut args) && table().resolve(&args).is_ok_and(is_for_operators) && cursor.count() == 0)
+    }
+
+    /// The first command, and the script that it calls. A lock is renewed with a script of its own, `PEXPIRE` or `touch`.
+    fn flow(request: &Request) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        match request {
+            Request::Batch(batch) => {
+                let (mut cursor, mut args) = (batch.commands.cursor(), Vec::new());
+                while cursor.read(&mut args) && args.first().is_some_and(|name| is(name, "multi")) {}
+                let name = table().resolve(&args).map_or("", |spec| spec.name);
+                let script = args.get(1).filter(|_| matches!(name, "eval" | "evalsha" | "fcall"));
+                (name, script).hash(&mut hasher);
+            }
+            Request::Memcached(batch) => {
+                batch.operations.first().map(|it| discriminant(&it.action)).hash(&mut hasher);
+            }
+            _ => {}
+        }
+        hasher.finish()
     }
 
     fn before_apply(&mut self, machine: &mut Machine) {

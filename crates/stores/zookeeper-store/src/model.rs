@@ -144,6 +144,11 @@ impl Binding for ZnodesBinding {
         matches!(command, Command::Batch(_))
     }
 
+    /// By size, so that a lock's single write does not wait behind long transactions.
+    fn flow(command: &Command) -> u64 {
+        command.lookups().and_then(usize::checked_ilog10).map_or(0, u64::from)
+    }
+
     fn cost(command: &Command) -> Option<usize> {
         command.lookups()
     }

@@ -6,6 +6,7 @@
 //! ```
 //!
 //! The window doubles with each pass through the log while entries are applied soon, and halves while they are late.
+//! [Flows](crate::Binding::flow) take turns, and only those that hold an equal share of the queue or more are refused early.
 //!
 //! Invariants:
 //! - `LogStaysShort`: while an entry is late, at most [`WINDOW_MIN`] writes are admitted for each pass through the unapplied entries,
@@ -19,6 +20,8 @@ use std::time::Duration;
 use budget::Impatience;
 use sim_hooks::{knob, reached};
 use types::Time;
+
+use super::flows::Flows;
 
 knob! {
     /// An entry is late if it has not been applied this long after its commit.
@@ -64,8 +67,8 @@ pub(super) enum Verdict<W> {
 
 /// Exists from the first late entry until it [is calm](Admission::is_calm).
 pub(super) struct Admission<W> {
-    /// With their times of arrival, in that order.
-    queue: VecDeque<(Time, W)>,
+    /// With their times of arrival.
+    queue: Flows<(Time, W)>,
     /// How many requests may be in flight.
     window: usize,
     /// How many were after the last poll.
@@ -87,7 +90,7 @@ pub(super) fn is_late(now: Time, committed: Time) -> bool {
 impl<W: Waiting> Admission<W> {
     pub(super) fn new(now: Time) -> Admission<W> {
         Admission {
-            queue: VecDeque::new(),
+            queue: Flows::new(),
             window: WINDOW_MIN,
             in_flight: 0,
             lag: Duration::MAX,
@@ -98,8 +101,8 @@ impl<W: Waiting> Admission<W> {
         }
     }
 
-    pub(super) fn add(&mut self, now: Time, write: W) {
-        self.queue.push_back((now, write));
+    pub(super) fn add(&mut self, now: Time, flow: u64, write: W) {
+        self.queue.push(flow, (now, write));
     }
 
     /// Entries have been applied, `lag` after their commit.
@@ -119,10 +122,13 @@ impl<W: Waiting> Admission<W> {
             Some(_) => 0,
         };
         while self.in_flight < window
-            && let Some((since, write)) =
-                if self.impatience.sheds(now) { self.queue.pop_back() } else { self.queue.pop_front() }
+            && let Some((since, write)) = self.queue.pop(if self.impatience.sheds(now) {
+                VecDeque::pop_back
+            } else {
+                VecDeque::pop_front
+            })
         {
-            if self.gives_up(now, since, &write) {
+            if has_departed(&mut self.impatience, now, &write) {
                 verdicts.push(Verdict::Refused(write));
                 continue;
             }
@@ -151,18 +157,18 @@ impl<W: Waiting> Admission<W> {
     }
 
     pub(super) fn congestion(&self, now: Time) -> Congestion {
-        match self.queue.front() {
+        match self.queue.fronts().map(|(since, _)| *since).min() {
             _ if self.is_calm(now) => Congestion::None,
             _ if self.impatience.sheds(now) => Congestion::Shedding,
             _ if self.queue.len() > WINDOW_MIN => Congestion::Standing,
-            Some((since, _)) if now.since(*since) > STANDING_WAIT => Congestion::Standing,
+            Some(since) if now.since(since) > STANDING_WAIT => Congestion::Standing,
             _ => Congestion::Lagging,
         }
     }
 
     /// Removes all waiting writes.
     pub(super) fn take_all(&mut self) -> Vec<W> {
-        self.queue.drain(..).map(|(_, write)| write).collect()
+        self.queue.extract(|_, _| true).into_iter().map(|(_, write)| write).collect()
     }
 
     fn resize_window(&mut self, answered: usize) {
@@ -175,25 +181,21 @@ impl<W: Waiting> Admission<W> {
 
     fn sweep(&mut self, now: Time) -> Vec<Verdict<W>> {
         self.sweep_at = now + SWEEP_INTERVAL;
-        let mut refused = Vec::new();
-        for (since, write) in std::mem::take(&mut self.queue) {
-            if self.gives_up(now, since, &write) {
-                refused.push(Verdict::Refused(write));
-            } else {
-                self.queue.push_back((since, write));
-            }
-        }
-        refused
+        let refused = self.queue.extract(|(since, write), is_heavy| {
+            has_departed(&mut self.impatience, now, write)
+                || (is_heavy && self.impatience.sheds(now) && now.since(*since) > STANDING_WAIT)
+        });
+        refused.into_iter().map(|(_, write)| Verdict::Refused(write)).collect()
     }
+}
 
-    /// Whether a write must be refused. A client that has left, or whose time is up, counts towards shedding.
-    fn gives_up(&mut self, now: Time, since: Time, write: &W) -> bool {
-        if write.has_client_left() || write.deadline() <= now {
-            self.impatience.departed(now);
-            return true;
-        }
-        self.impatience.sheds(now) && now.since(since) > STANDING_WAIT
+/// Whether a write's client has left, or its time is up. Either counts towards shedding.
+fn has_departed(impatience: &mut Impatience<Time>, now: Time, write: &impl Waiting) -> bool {
+    let has_departed = write.has_client_left() || write.deadline() <= now;
+    if has_departed {
+        impatience.departed(now);
     }
+    has_departed
 }
 
 #[cfg(test)]
@@ -228,7 +230,7 @@ mod tests {
     fn clients_that_leave_the_log_open_no_window_but_each_pass_does() {
         let clock = Cell::new(0);
         let mut admission = Admission::new(at(1_000));
-        (0..100).for_each(|_| admission.add(at(1_000), Client { clock: &clock, leaves_ms: 1 }));
+        (0..100).for_each(|_| admission.add(at(1_000), 0, Client { clock: &clock, leaves_ms: 1 }));
         let mut admitted = |now, oldest| admission.poll(at(now), Some(at(oldest)), 0).len();
         assert_eq!(
             [admitted(1_000, 0), admitted(1_500, 500), admitted(2_001, 1_001)],
@@ -240,13 +242,27 @@ mod tests {
     fn shedding_outlasts_the_queue_that_it_has_emptied_until_the_replica_is_calm() {
         let clock = Cell::new(1);
         let mut admission = Admission::new(at(1_000));
-        (0..20).for_each(|_| admission.add(at(1_000), Client { clock: &clock, leaves_ms: 1 }));
+        (0..20).for_each(|_| admission.add(at(1_000), 0, Client { clock: &clock, leaves_ms: 1 }));
         assert_eq!(admission.congestion(at(1_000)), Congestion::Standing);
         assert_eq!(admission.poll(at(1_000), Some(at(0)), 0).len(), 20);
         assert_eq!(
             [1_001, 2_000].map(|ms| admission.congestion(at(ms))),
             [Congestion::Shedding, Congestion::None]
         );
+    }
+
+    #[test]
+    fn a_renewal_amid_a_flood_is_not_shed_and_gets_the_next_window() {
+        const RENEWAL: u64 = 7;
+        let clock = Cell::new(1);
+        let client = |leaves_ms| Client { clock: &clock, leaves_ms };
+        let mut admission = Admission::new(at(1_000));
+        (0..100).for_each(|number| admission.add(at(1_000), 0, client(1 + number / 50)));
+        admission.add(at(1_000), 1, client(RENEWAL));
+        assert_eq!(admission.poll(at(2_000), Some(at(0)), WINDOW_MIN).len(), 100);
+        (0..100).for_each(|_| admission.add(at(2_000), 0, client(2)));
+        let verdicts = admission.poll(at(2_100), Some(at(0)), 0);
+        assert!(verdicts.iter().any(|it| matches!(it, Verdict::Admitted(it) if it.leaves_ms == RENEWAL)));
     }
 
     struct Client<'a> {
@@ -297,7 +313,7 @@ mod tests {
                 run.ended_ms = ms;
             }
             for _ in 0..arrivals(ms, is_done.into()) {
-                admission.add(at(ms), Client { clock: &clock, leaves_ms: ms + patience_ms });
+                admission.add(at(ms), 0, Client { clock: &clock, leaves_ms: ms + patience_ms });
             }
             let oldest = log.front().map(|(committed, _)| *committed).filter(|committed| *committed <= ms);
             for verdict in admission.poll(at(ms), oldest.map(at), log.len()) {

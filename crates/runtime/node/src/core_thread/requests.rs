@@ -151,19 +151,15 @@ impl<P: Driven> CoreThread<P> {
     fn admit_later(&mut self, now: Now, write: Write) {
         let admission = self.admission.get_or_insert_with(|| Box::new(Admission::new(now.mono)));
         let is_of_clients = matches!(write.reply, WriteReply::Client(_, Some(_)));
-        if !self
-            .shared
-            .timers
-            .get()
-            .is_some_and(|binding| binding.is_sheddable(write.body.clone(), is_of_clients))
-        {
+        let binding = self.shared.timers.get();
+        let Some(flow) = binding.and_then(|it| it.sheddable_flow(write.body.clone(), is_of_clients)) else {
             return self.admit(now, write);
-        }
+        };
         planted!(RefusedWriteRuns => return self.admit(now, write.refuse_and_keep()));
         if admission.len() >= WRITES_OUTSTANDING_MAX {
             return write.refuse(ProposeError::Busy);
         }
-        admission.add(now.mono, write);
+        admission.add(now.mono, flow, write);
     }
 
     #[cold]

@@ -36,8 +36,8 @@ pub(crate) trait Answers: Send + Sync {
     /// [`Binding::renewals_undone_by`] of each command in an entry's payload.
     fn undone_by(&self, payload: Bytes) -> Vec<Undone>;
 
-    /// [`Binding::is_sheddable`] of an encoded command.
-    fn is_sheddable(&self, body: Bytes, is_of_clients: bool) -> bool;
+    /// The [`Binding::flow`] of an encoded command, if it [is sheddable](Binding::is_sheddable).
+    fn sheddable_flow(&self, body: Bytes, is_of_clients: bool) -> Option<u64>;
 }
 
 pub(crate) struct SharedTimers<B: Binding> {
@@ -95,7 +95,8 @@ impl<B: Binding> Answers for SharedTimers<B> {
         commands.flat_map(|command| B::renewals_undone_by(&command)).collect()
     }
 
-    fn is_sheddable(&self, body: Bytes, is_of_clients: bool) -> bool {
-        CommandOf::<B>::from_bytes(body).is_ok_and(|command| B::is_sheddable(&command, is_of_clients))
+    fn sheddable_flow(&self, body: Bytes, is_of_clients: bool) -> Option<u64> {
+        let command = CommandOf::<B>::from_bytes(body).ok()?;
+        B::is_sheddable(&command, is_of_clients).then(|| B::flow(&command))
     }
 }

@@ -1,9 +1,8 @@
 """A cache that fills its share of a member's memory, with the largest item, key and `get`."""
 
-from crowd import Crowd
+from crowd import BYSTANDER_TTL, Crowd, bystander
 from pymemcache import Client, MemcacheServerError
 from rig import KIB, MIB, WAIT_SECONDS, insist, refused, say, value
-from services.locks import held_lock
 
 KEYSPACE, LISTEN, FLAGS = "memcached", ["memcached"], ["--memory-limit=1GiB"]
 SHARE_BYTES = 420 * MIB
@@ -70,6 +69,7 @@ def overload(cluster):
     """Each job prepends its number to a large item, which copies the item."""
     client = enlarge(cluster, "jobs", b" " * JOURNAL_BYTES)
     crowd = Crowd(cluster.ports("memcached"), lambda job: b"prepend jobs 0 0 8\r\n%8d\r\n" % job, rb"STORED", refusal=rb"SERVER_ERROR (too many requests|no leader)")
-    with held_lock(cluster):
+    assert client.add("bystander", b"", BYSTANDER_TTL)
+    with bystander("lock", lambda: client.touch("bystander", BYSTANDER_TTL), OUTAGES):
         crowd.run()
     crowd.audit(map(int, client.get("jobs").split()))
