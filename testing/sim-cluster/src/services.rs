@@ -158,6 +158,7 @@ const RACES: &[Service] = &[
     service!("outbox-races", 25, Outbox("cache")).on("cache", PLACED_REDIS).in_system().racing(races::outbox::check),
     service!("registry-races", 25, Inserts(Instances)).on(Holders::NODE_PORT, None).in_system().racing(races::registry::check),
     service!("gateway-races", 25, |cluster| Inserts(Routes::new(cluster)?)).on("gateway", None).in_system().racing(races::gateway::check),
+    service!("zookeeper-races", 25, Inserts(Znodes("zookeeper"))).on("zookeeper", None).racing(races::zookeeper::check),
 ];
 
 pub fn all() -> impl Iterator<Item = &'static Service> {

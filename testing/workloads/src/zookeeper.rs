@@ -120,11 +120,7 @@ impl Session {
     /// # Errors
     /// The member does not serve, or is behind that zxid.
     pub fn open(address: SocketAddr, last_zxid: u64) -> anyhow::Result<Session> {
-        let mut session = Session { stream: net::connect(address)?, xid: 0 };
-        let (version, last_zxid, id, password, is_read_only) =
-            ([0; 4], last_zxid.to_be_bytes(), [0; 8], buffer(&[0; 16]), [0]);
-        let timeout = SESSION_TIMEOUT_MS.to_be_bytes();
-        session.send(&[&version[..], &last_zxid, &timeout, &id, &password, &is_read_only].concat())?;
+        let mut session = Session::greet(address, last_zxid)?;
         ensure!(int(session.receive()?.get(4..).unwrap_or_default())? > 0, "the session was refused");
         if let Some(token) = net::token() {
             let (kind, login) = ([0; 4], buffer(format!("root:{token}").as_bytes()));
@@ -134,6 +130,19 @@ impl Session {
             )?;
             session.reply(AUTH_XID).context("the login failed")?;
         }
+        Ok(session)
+    }
+
+    /// Sends the handshake, and does not wait for its reply.
+    ///
+    /// # Errors
+    /// The member cannot be reached.
+    pub fn greet(address: SocketAddr, last_zxid: u64) -> anyhow::Result<Session> {
+        let mut session = Session { stream: net::connect(address)?, xid: 0 };
+        let (version, last_zxid, id, password, is_read_only) =
+            ([0; 4], last_zxid.to_be_bytes(), [0; 8], buffer(&[0; 16]), [0]);
+        let timeout = SESSION_TIMEOUT_MS.to_be_bytes();
+        session.send(&[&version[..], &last_zxid, &timeout, &id, &password, &is_read_only].concat())?;
         Ok(session)
     }
 

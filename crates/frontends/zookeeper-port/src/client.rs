@@ -76,6 +76,8 @@ pub(crate) struct Client<'a> {
     /// Whether a packet has come since the last check for silence.
     is_heard: bool,
     has_logged_quota: bool,
+    /// It has closed its side while it was owed a reply.
+    has_given_up: bool,
     /// The service's [`drains`](Service::drains) when the connection began.
     drains: u64,
 }
@@ -139,15 +141,17 @@ impl<'a> Client<'a> {
             batch_name: None,
             is_heard: false,
             has_logged_quota: false,
+            has_given_up: false,
             drains: service.drains(),
         }
     }
 
-    pub(crate) async fn serve(mut self) {
+    /// Returns whether the client has left without a reply that it was owed.
+    pub(crate) async fn serve(mut self) -> bool {
         // The service closes or drains the connections that it finds, and this one may have come too late for that.
         let is_stopping = self.service.host.shutdown().is_requested();
         if is_stopping || self.service.is_closed() || !self.service.store.is_in_force(&self.settings) {
-            return;
+            return false;
         }
         self.connection.configure(self.settings.clone());
         let mut silence = pin!(sleep(HANDSHAKE_TIMEOUT));
@@ -172,6 +176,7 @@ impl<'a> Client<'a> {
             self.service.counters.failed_connections.add(reason);
         }
         self.log(&end);
+        self.has_given_up || (self.pending.is_some() && matches!(end, End::Broken(_)))
     }
 
     /// Goes on until nothing can be done without waiting.
@@ -284,16 +289,23 @@ impl<'a> Client<'a> {
                 Poll::Ready(0) if !self.service.is_serving() => {
                     return Err(io::ErrorKind::UnexpectedEof.into());
                 }
-                // Its requests would delay those of clients that still wait. ZooKeeper drops a closed connection's requests too.
-                Poll::Ready(0) if self.service.store.node().is_lagging() => {
-                    sim_hooks::reached!("a ZooKeeper client leaves a late replica");
-                    return Err(io::ErrorKind::UnexpectedEof.into());
-                }
-                Poll::Ready(0) => self.connection.finish(),
+                Poll::Ready(0) => self.end_input()?,
                 Poll::Ready(count) => self.service.counters.bytes_received.add(count as u64),
                 Poll::Pending => break,
             }
         }
+        Ok(())
+    }
+
+    /// Under overload its requests are dropped, since they would delay the clients that still wait. ZooKeeper drops such requests too.
+    fn end_input(&mut self) -> io::Result<()> {
+        let has_session = self.connection.timeout_ms() > 0;
+        self.has_given_up = !has_session || self.pending.is_some() || self.connection.queued_bytes() > 0;
+        if self.service.store.node().is_lagging() || (!has_session && self.service.pacer.is_pacing()) {
+            sim_hooks::reached!("a ZooKeeper client leaves an overloaded member");
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        self.connection.finish();
         Ok(())
     }
 

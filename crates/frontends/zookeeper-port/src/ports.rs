@@ -177,12 +177,12 @@ impl Server {
     }
 
     /// The protocol has no refusal: the connection closes, and the client tries again.
-    async fn serve_session(mut self, stream: &mut dyn Stream, peer: Peer, input: BytesMut) {
+    async fn serve_session(mut self, stream: &mut dyn Stream, peer: Peer, mut input: BytesMut) {
         let started = timeout(START_WAIT, self.service.wait_for(Option::is_some)).await;
         let service = started.ok().and_then(|service| service.ok()?.clone());
         if let Some(service) = service.as_ref().filter(|service| service.is_stalled()) {
             // A client that knows no other member keeps its session for as long as it keeps trying.
-            if let Ok(Some(request)) = timeout(HANDSHAKE_TIMEOUT, read_handshake(stream, input)).await {
+            if let Some(request) = peek_handshake(stream, &mut input).await {
                 service.store.replica().hear_handshake(&request);
             }
             return tracing::debug!(client = %peer.address, "refused a ZooKeeper client: the replica has stalled");
@@ -194,7 +194,7 @@ impl Server {
         let admitted =
             service.admission.admit(peer.address.ip(), service.store.settings().address_connections_max);
         match admitted {
-            Ok(_permit) => Client::new(stream, input, &service, peer, self.subject).serve().await,
+            Ok(_permit) => serve_paced(stream, input, &service, peer, self.subject).await,
             Err(reason) => {
                 service.counters.rejected.add(1);
                 tracing::warn!(client = %peer.address, "refused a ZooKeeper client: {reason}");
@@ -231,13 +231,36 @@ impl Handler for PortHandler {
     }
 }
 
-/// `None` if the client leaves, or sends something else.
-async fn read_handshake(stream: &mut dyn Stream, mut input: BytesMut) -> Option<ConnectRequest> {
-    const BYTES_MAX: usize = 1024;
-    loop {
-        if let Some(packet) = split_packet_within(&mut input, BYTES_MAX).ok()? {
-            return ConnectRequest::decode(&packet).ok();
-        }
-        stream.read_buf(&mut input).await.ok().filter(|count| *count > 0)?;
+/// Under overload it refuses new sessions, as ZooKeeper's connection throttle does. A client that returns to its session is never refused.
+async fn serve_paced(
+    stream: &mut dyn Stream,
+    mut input: BytesMut,
+    service: &Service,
+    peer: Peer,
+    subject: Option<String>,
+) {
+    let is_exempt = service.pacer.is_pacing()
+        && peek_handshake(stream, &mut input).await.is_some_and(|request| request.session != 0);
+    let Ok(turn) = (if is_exempt { Ok(None) } else { service.pacer.admit().await.map(Some) }) else {
+        service.counters.rejected.add(1);
+        return tracing::debug!(client = %peer.address, "refused a ZooKeeper client: too many requests");
+    };
+    let has_given_up = Client::new(stream, input, service, peer, subject).serve().await;
+    if let Some(turn) = turn.filter(|_| !has_given_up) {
+        turn.answer(());
     }
+}
+
+/// Reads until `input` has the handshake. `None` if the client leaves, is too slow, or sends something else.
+async fn peek_handshake(stream: &mut dyn Stream, input: &mut BytesMut) -> Option<ConnectRequest> {
+    const BYTES_MAX: usize = 1024;
+    let read = async {
+        loop {
+            if let Some(packet) = split_packet_within(&mut input.clone(), BYTES_MAX).ok()? {
+                return ConnectRequest::decode(&packet).ok();
+            }
+            stream.read_buf(input).await.ok().filter(|count| *count > 0)?;
+        }
+    };
+    timeout(HANDSHAKE_TIMEOUT, read).await.ok()?
 }

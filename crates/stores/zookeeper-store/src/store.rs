@@ -23,6 +23,9 @@ const ELECTIONS_AWAITED: u32 = 3;
 /// Before a proposal that was refused as busy is tried again.
 const PAUSE: Duration = Duration::from_millis(1);
 
+/// The same for one that was shed, which clients have no error for. It returns as the newest write, so an impatient client must have left by then.
+const SHED_PAUSE: Duration = Duration::from_secs(1);
+
 /// A ZooKeeper keyspace. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Store {
@@ -167,7 +170,7 @@ impl Store {
                     Err(ProposeError::Busy)
                         if first_refusal.get_or_insert_with(Instant::now).elapsed() < TIMEOUT =>
                     {
-                        tokio::time::sleep(PAUSE).await;
+                        tokio::time::sleep(if self.handle.is_shedding() { SHED_PAUSE } else { PAUSE }).await;
                     }
                     result => return result.map(|(_, reply)| reply),
                 }

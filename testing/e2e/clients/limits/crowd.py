@@ -57,6 +57,9 @@ class Crowd:
         unwanted = [job for job in effects if set(self.jobs[job]) == {"refused"}]
         assert not unwanted, f"refused jobs had an effect: {unwanted[:10]}"
         say(f"{len(effects)} of {len(self.jobs)} jobs had an effect: all that were acknowledged, and none that was refused")
+        useful = sum("acknowledged" in self.jobs[job] for job in effects)
+        say(f"{useful} of those were acknowledged")
+        assert 3 * useful > len(effects) or not self.refusal, "most work was done for clients that had left"
         assert self.overloaded["acknowledged"], "nothing was served during the overload"
         assert self.overloaded["refused"] or not self.refusal, "nothing was shed"
 

@@ -8,6 +8,7 @@ pub mod redis;
 pub mod registry;
 pub mod slots;
 pub mod transactions;
+pub mod zookeeper;
 
 use std::thread::sleep;
 use std::time::Duration;

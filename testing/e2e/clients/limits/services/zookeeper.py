@@ -115,7 +115,7 @@ def size(cluster):
 
 
 def overload(cluster):
-    """Each job is a session with one long `multi`. ZooKeeper has no refusal for overload, so its writes wait."""
+    """Each job is a session with one long `multi`. A connection that is closed before the handshake's reply has been refused."""
     rest = Transaction([SetData("/jobs", b"", -1)] * JOB_OPERATIONS).serialize()
     end = Transaction([]).serialize()
 
@@ -125,8 +125,8 @@ def overload(cluster):
 
     # No error, and then the result of a create.
     success = rb".{%d}\x00{7}\x01" % (HANDSHAKE_BYTES + HEADER_BYTES)
-    closed = rb"(.{%d})?\Z" % HANDSHAKE_BYTES
-    crowd = Crowd(cluster.ports("zookeeper"), request, success, in_doubt=closed, is_enough=lambda reply: len(reply) > HANDSHAKE_BYTES)
+    closed = rb".{%d}\Z" % HANDSHAKE_BYTES
+    crowd = Crowd(cluster.ports("zookeeper"), request, success, rb"\Z", closed, is_enough=lambda reply: len(reply) > HANDSHAKE_BYTES)
     with session(cluster.members, BYSTANDER_TTL) as client:
         client.create("/jobs")
         client.create("/bystander", ephemeral=True)
