@@ -78,6 +78,7 @@ replace! {
             (SOL_SOCKET, libc::SO_RCVTIMEO) => socket.options.read_timeout = time(),
             (SOL_SOCKET, libc::SO_SNDTIMEO) => socket.options.write_timeout = time(),
             (SOL_SOCKET, libc::SO_KEEPALIVE) => socket.options.has_keepalive = number() != 0,
+            (SOL_SOCKET, libc::SO_LINGER) => socket.options.has_zero_linger = matches!(*value.cast(), libc::linger { l_onoff: 1, l_linger: 0 }),
             (libc::IPPROTO_TCP, libc::TCP_USER_TIMEOUT) => socket.options.user_timeout = nonzero(Duration::from_millis(number().into())),
             _ => {}
         }))

@@ -35,6 +35,8 @@ pub(crate) enum Kind {
 pub(crate) struct Options {
     pub(crate) is_nonblocking: bool,
     pub(crate) has_keepalive: bool,
+    /// Closing it discards what is unsent, and resets the connection.
+    pub(crate) has_zero_linger: bool,
     pub(crate) read_timeout: Option<Duration>,
     pub(crate) write_timeout: Option<Duration>,
     pub(crate) user_timeout: Option<Duration>,

@@ -162,10 +162,14 @@ impl Net {
     }
 
     pub(super) fn close_stream(&mut self, id: u64) {
+        let is_aborted = self.object(id).is_ok_and(|object| object.options.has_zero_linger);
         let Ok(stream) = self.stream(id) else { return };
         stream.is_closed = true;
         if stream.has_failed || stream.peer.is_none() {
             self.remove(id);
+        } else if is_aborted {
+            stream.unsent.clear();
+            self.enqueue(id, Segment::Reset);
         } else {
             let last = if stream.received.is_empty() { Segment::Fin } else { Segment::Reset };
             self.enqueue(id, last);

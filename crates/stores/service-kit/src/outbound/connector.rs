@@ -9,22 +9,17 @@ use http::Uri;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::dialer::{Dialer, OutboundError, target};
 use super::proxy::{self, Path};
-use super::transfer::{Metered, paced};
+use super::transfer::{Metered, Transport, paced};
 
 #[derive(Clone)]
 pub(super) struct Connector(pub(super) Arc<Dialer>);
 
-pub(super) trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
-
 /// A connection with or without TLS.
 pub(super) struct Stream {
-    io: TokioIo<Metered<Box<dyn Transport>>>,
+    io: TokioIo<Metered>,
     /// Whether a proxy reads the requests, which then carry whole URLs.
     is_forwarded: bool,
 }

@@ -15,8 +15,8 @@ use tokio_rustls::TlsConnector;
 use types::sync::lock;
 
 use super::allow_list::AllowList;
-use super::connector::Transport;
 use super::proxy::Proxies;
+use super::transfer::Transport;
 
 /// Why an outbound call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -14,9 +14,8 @@ use hyper_util::rt::TokioIo;
 use tower_service::Service;
 use types::with_sources;
 
-use super::connector::Transport;
 use super::dialer::{Dialer, OutboundError, failed, target, unbracketed};
-use super::transfer::paced;
+use super::transfer::{Transport, paced};
 
 const VARIABLES: [&str; 3] = ["HTTPS_PROXY", "HTTP_PROXY", "ALL_PROXY"];
 /// A URL that no exception names. It is never called.

@@ -16,6 +16,7 @@ use http::{Extensions, Request};
 use hyper_util::client::legacy::connect::{CaptureConnection, Connected, capture_connection};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio_rustls::client::TlsStream;
 
 /// By itself the kernel would accept megabytes, and a slow link would look like a stalled one.
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
@@ -33,9 +34,26 @@ pub(super) struct Meter {
 }
 
 /// An HTTP/1.1 connection with a [`Meter`].
-pub(super) struct Metered<T> {
-    inner: T,
+pub(super) struct Metered {
+    inner: Box<dyn Transport>,
     meter: Arc<Meter>,
+}
+
+/// A socket below any layers of TLS.
+pub(super) trait Transport: AsyncRead + AsyncWrite + Send + Unpin {
+    fn socket(&self) -> &TcpStream;
+}
+
+impl Transport for TcpStream {
+    fn socket(&self) -> &TcpStream {
+        self
+    }
+}
+
+impl Transport for TlsStream<Box<dyn Transport>> {
+    fn socket(&self) -> &TcpStream {
+        self.get_ref().0.socket()
+    }
 }
 
 impl Transfer {
@@ -81,8 +99,8 @@ pub(super) fn paced(tcp: TcpStream) -> TcpStream {
     tcp
 }
 
-impl<T: Unpin> Metered<T> {
-    pub(super) fn new(inner: T) -> Metered<T> {
+impl Metered {
+    pub(super) fn new(inner: Box<dyn Transport>) -> Metered {
         Metered { inner, meter: Arc::default() }
     }
 
@@ -91,7 +109,7 @@ impl<T: Unpin> Metered<T> {
         Connected::new().extra(self.meter.clone())
     }
 
-    fn unless_abandoned(&mut self, cx: &Context<'_>) -> io::Result<Pin<&mut T>> {
+    fn unless_abandoned(&mut self, cx: &Context<'_>) -> io::Result<Pin<&mut Box<dyn Transport>>> {
         self.meter.writer.register(cx.waker());
         match self.meter.is_abandoned.load(Ordering::Acquire) {
             true => Err(io::ErrorKind::ConnectionAborted.into()),
@@ -100,7 +118,16 @@ impl<T: Unpin> Metered<T> {
     }
 }
 
-impl<T: AsyncRead + Unpin> AsyncRead for Metered<T> {
+impl Drop for Metered {
+    fn drop(&mut self) {
+        // After an ordinary close, the kernel would still send its buffer when an outage ends.
+        if self.meter.is_abandoned.load(Ordering::Acquire) {
+            self.inner.socket().set_zero_linger().ok(); // or the connection has already failed
+        }
+    }
+}
+
+impl AsyncRead for Metered {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -112,7 +139,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for Metered<T> {
     }
 }
 
-impl<T: AsyncWrite + Unpin> AsyncWrite for Metered<T> {
+impl AsyncWrite for Metered {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = ready!(self.unless_abandoned(cx)?.poll_write(cx, bytes))?;
         self.meter.sent_bytes.fetch_add(written as u64, Ordering::Relaxed);
