@@ -264,7 +264,8 @@ impl Vm {
         let name = CHUNK_NAMES[usize::from(source.is_library)];
         let chunk = compile(&self.lua, source.text, name, self.sandbox.raw_get("environment")?)?;
         self.chunks.raw_set(source.sha, &chunk)?;
-        self.compiled_bytes += source.text.len() + 256;
+        // A short script counts as more, so that an interpreter keeps about a thousand at most.
+        self.compiled_bytes += source.text.len().max(4 << 10);
         Ok(chunk)
     }
 }

@@ -29,6 +29,9 @@ const ROW_BYTES: u64 = 128;
 /// Rows that the cache is made for at first; it grows.
 const ROWS_AT_FIRST: usize = 1024;
 
+/// Rows of missing keys are dropped once they are this many, and half of all. Ever new names would otherwise fill the cache with them.
+const MISSING_ROWS_MAX: usize = 2048;
+
 #[derive(Debug)]
 pub(super) struct RowCache {
     state: Mutex<State>,
@@ -43,6 +46,8 @@ struct State {
     spaces: BTreeSet<Space>,
     /// Lookups and writes so far.
     uses: u64,
+    /// At most so many rows have no value.
+    missing: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -125,10 +130,21 @@ impl Value {
     }
 }
 
+impl State {
+    fn bound_missing(&mut self) {
+        if self.missing > MISSING_ROWS_MAX && self.missing > self.rows.len() / 2 {
+            self.rows.retain(|_, row| row.value.is_some());
+            self.missing = 0;
+        }
+    }
+}
+
 impl Default for RowCache {
     fn default() -> RowCache {
         let rows = Cache::with_weighter(ROWS_AT_FIRST, CACHE_BYTES, RowWeight);
-        RowCache { state: Mutex::new(State { version: 0, rows, spaces: BTreeSet::new(), uses: 0 }) }
+        RowCache {
+            state: Mutex::new(State { version: 0, rows, spaces: BTreeSet::new(), uses: 0, missing: 0 }),
+        }
     }
 }
 
@@ -169,6 +185,8 @@ impl RowCache {
     ) {
         let mut state = self.lock();
         if state.version == version || is_unchanged() {
+            state.bound_missing();
+            state.missing += usize::from(value.is_none());
             state.spaces.insert(space);
             state.rows.insert(
                 Place(space, RowKey::from(key)),
@@ -180,7 +198,7 @@ impl RowCache {
     /// This is going to be written as `version`, of which there is no view yet.
     pub(super) fn write(&self, version: Version, batch: &WriteBatch) {
         let mut state = self.lock();
-        let State { rows, spaces, .. } = &mut *state;
+        let State { rows, spaces, missing, .. } = &mut *state;
         for (space, key, value) in &batch.changes {
             if spaces.contains(space)
                 && let Some(mut row) = rows.peek_mut(&Wanted(*space, key))
@@ -188,7 +206,10 @@ impl RowCache {
                 row.since = version;
                 match (&mut row.value, value) {
                     (Some(old), Some(new)) => old.replace(new),
-                    (old, new) => *old = new.as_ref().map(Value::of),
+                    (old, new) => {
+                        *missing = *missing + usize::from(new.is_none()) - usize::from(old.is_none());
+                        *old = new.as_ref().map(Value::of);
+                    }
                 }
             }
         }
@@ -234,6 +255,20 @@ mod tests {
         let mut value = Value::of(&vec![0; 300].into());
         value.replace(&vec![0; 301].into());
         assert_eq!(value.size_bytes(), 301);
+    }
+
+    #[test]
+    fn keys_that_come_and_go_do_not_fill_it() {
+        let (cache, space, value) = (RowCache::default(), Space(1), Some(Bytes::from_static(b"value")));
+        cache.insert(0, space, b"lasting", &value, || true);
+        for version in 1..10_000 {
+            let key = Bytes::from(version.to_string());
+            cache.insert(version, space, &key, &None, || true);
+            let changes = [(space, key.clone(), value.clone()), (space, key, None)];
+            cache.write(version, &WriteBatch { changes: changes.into() });
+            assert!(cache.lock().rows.len() < 2 * MISSING_ROWS_MAX);
+        }
+        assert_eq!(cache.get(0, space, b"lasting"), Some(value));
     }
 
     #[test]
