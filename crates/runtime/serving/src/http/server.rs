@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use http::{Request, Response};
+use http::{HeaderValue, Request, Response, StatusCode, Version, header};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -104,6 +104,7 @@ async fn serve_connection(
     let builder = builder(&settings);
     let service = service_fn(|mut request: Request<Incoming>| {
         request.extensions_mut().insert(peer.clone());
+        let is_http1 = request.version() < Version::HTTP_2;
         let response = respond(request.map(|body| backlog.track(body)));
         let was_paused = shutdown.lifecycle().has_noticed_pause();
         planted!(CancelledStreamRuns => let was_paused = false);
@@ -112,7 +113,12 @@ async fn serve_connection(
                 // Its cancellation may have arrived together with it. hyper looks for that only while the response is pending.
                 tokio::task::yield_now().await;
             }
-            Ok::<_, Infallible>(response.await)
+            let mut response = response.await;
+            if is_http1 && response.status() == StatusCode::PAYLOAD_TOO_LARGE {
+                // The rest of the body is not read, so the client must not send its next request behind it.
+                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
+            Ok::<_, Infallible>(response)
         }
     });
     let connection = builder.serve_connection_with_upgrades(io, service);
