@@ -115,7 +115,7 @@ fn admit(session: &Session, spec: &'static Spec, args: &[&[u8]]) -> Result<Admit
             spec.name
         )));
     }
-    redis_store::admit_command(&session.hub.name, spec, args)
+    redis_store::admit_command_on(&session.hub.name, spec, args, || local_length(session, spec, args))
         .map_err(|cause| Error::with_code("OOM", cause))?;
     if matches!(spec.name, "flushall" | "flushdb") {
         redis_store::note_flush(session.id(), &session.login.user());
@@ -124,6 +124,17 @@ fn admit(session: &Session, spec: &'static Spec, args: &[&[u8]]) -> Result<Admit
         spec,
         slot: if session.shards.is_cluster() { sharded::route(session, spec, args)? } else { None },
     })
+}
+
+/// The length of the command's string in this member's replica.
+#[cold]
+fn local_length(session: &Session, spec: &'static Spec, args: &[&[u8]]) -> Option<usize> {
+    let slot = if session.shards.is_cluster() { sharded::route(session, spec, args).ok()? } else { None };
+    let shard = session.shards.link(shard_of(session, slot).unwrap_or(0)).local()?;
+    let mut batch = redis_machine::Batch { db: session.db, ..Default::default() };
+    batch.commands.push(&[b"strlen", args[1]]);
+    let outcome = shard.reader().lock().read(&batch, redis_store::unix_ms(), 0)?;
+    str::from_utf8(&outcome.replies).ok()?.strip_prefix(':')?.trim_end().parse().ok()
 }
 
 fn is_in_subscriber_mode(session: &Session) -> bool {

@@ -1,6 +1,6 @@
 //! Refuses writes for which a member has no memory or disk, before they reach the log.
 
-use budget::memory::{admit_buffer, admit_write};
+use budget::memory::{admit_buffer, admit_write, buffer_bytes_max};
 use budget::{Shortage, disk};
 use redis_machine::{Request, Route, Spec, flag, padded_bytes, table};
 
@@ -9,9 +9,25 @@ use redis_machine::{Request, Route, Spec, flag, padded_bytes, table};
 /// # Errors
 /// What is short.
 pub fn admit_command(keyspace: &str, spec: &Spec, args: &[&[u8]]) -> Result<(), Shortage> {
+    admit_command_on(keyspace, spec, args, || None)
+}
+
+/// The same, for a caller who can find the `length` of the string that the command pads. It is asked only if the offset is large.
+///
+/// # Errors
+/// What is short.
+pub fn admit_command_on(
+    keyspace: &str,
+    spec: &Spec,
+    args: &[&[u8]],
+    length: impl FnOnce() -> Option<usize>,
+) -> Result<(), Shortage> {
     if spec.has(flag::GROWS) {
         admit_write(keyspace)?;
-        admit_buffer(padded_bytes(spec, args), "a Redis string of that length")?;
+        let padded = padded_bytes(spec, args);
+        if padded > 0 && padded > buffer_bytes_max() && length().is_none_or(|length| length <= padded) {
+            admit_buffer(padded, "a Redis string of that length")?;
+        }
     } else if fills_the_log(spec) {
         disk::admit(0)?;
         disk::admit_elsewhere(keyspace)?;

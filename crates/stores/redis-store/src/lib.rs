@@ -35,7 +35,7 @@ mod shedding;
 mod waiting;
 
 pub use acl::{AclError, AclLogin, AclPassword, AclPermissions, AclRule, AclUser, NamedPassword};
-pub use admission::admit_command;
+pub use admission::{admit_command, admit_command_on};
 pub use backup::fallback::{FALLBACK_LINK, FallbackQuery};
 pub use backup::{RdbKeyspace, RedisImporter, check_databases, import_batches, key_batches};
 pub use binding::Listener;

@@ -8,7 +8,7 @@ import redis
 from crowd import BYSTANDER_TTL, Crowd, bystander
 from rig import KIB, MIB, QUOTA_BYTES, WAIT_SECONDS, insist, refused, say, value
 
-KEYSPACE, LISTEN, FLAGS = "redis", ["redis", "quiet"], ["--memory-limit=4GiB"]
+KEYSPACE, LISTEN, FLAGS = "redis", ["redis"], ["--memory-limit=4GiB"]
 OUTAGES = (redis.ConnectionError, redis.exceptions.ClusterDownError, redis.exceptions.TryAgainError)
 COMMAND_BYTES = 30 * MIB
 STRING_BYTES = 512 * MIB
@@ -18,8 +18,8 @@ BULK_KEYS, BULK_BYTES = 128, 31 * KIB
 SCRIPT_ROUNDS = 200_000
 
 
-def connect(member, keyspace=KEYSPACE):
-    return redis.Redis("127.0.0.1", member.ports[keyspace], socket_timeout=WAIT_SECONDS, retry=None)
+def connect(member):
+    return redis.Redis("127.0.0.1", member.ports[KEYSPACE], socket_timeout=WAIT_SECONDS, retry=None)
 
 
 def pairs(batch):
@@ -46,6 +46,7 @@ def size(cluster):
     with refused("a larger command", "ResponseError"):
         client.set("command", value(1, COMMAND_BYTES + 1))
     assert insist(lambda: client.strlen("string") or client.setrange("string", STRING_BYTES - 3, "end"), OUTAGES) == STRING_BYTES
+    assert client.setbit("string", 8 * (STRING_BYTES - 4), 0) == 0
     with refused("a longer string", "maximum allowed size"):
         client.append("string", "!")
     for batches in itertools.count():
@@ -75,15 +76,14 @@ def size(cluster):
 
 
 def overload(cluster):
-    """Each job is a slow script. The renewal of a Redis lock is a write like any other, so the overloaded shard would shed it too."""
+    """Each job is a slow script, on the same shard as the bystander's lock."""
 
     def request(job):
         return f"eval \"local s = 0 for i = 1, {SCRIPT_ROUNDS} do s = s + i end return redis.call('sadd', 'jobs', ARGV[1])\" 0 {job}\r\n".encode()
 
     crowd = Crowd(cluster.ports("redis"), request, rb":", refusal=rb"-CLUSTERDOWN")
-    cluster.administer("keyspace create quiet --model redis")
-    lock = connect(cluster.members[0], "quiet").lock("bystander", timeout=BYSTANDER_TTL, thread_local=False)
+    lock = connect(cluster.members[0]).lock("bystander", timeout=BYSTANDER_TTL, thread_local=False)
     assert insist(lock.acquire, OUTAGES)
-    with bystander("lock in another keyspace", lock.reacquire, OUTAGES):
+    with bystander("lock", lock.reacquire, OUTAGES):
         crowd.run()
     crowd.audit(map(int, connect(cluster.leader()).smembers("jobs")))
