@@ -73,7 +73,7 @@ def size(cluster):
         client.put({key: data})
     with refused("a larger write", "request is too large"):
         client.put({b"max/value": value(1, WRITE_BYTES + 1)})
-    with refused("a longer key", "details = .*key"):
+    with refused("a longer key", "request is too large"):
         client.put({b"max/".ljust(32_001, b"k"): b"v"})
     with refused("one more operation", "too many operations"):
         client.put({b"max/%d" % it: b"" for it in range(OPERATIONS + 1)})

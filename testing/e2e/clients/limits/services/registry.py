@@ -14,7 +14,8 @@ REGISTER = "/v1/agent/service/register"
 INSTANCES = 5_000
 VALUE_BYTES = 512 * KIB
 OPERATIONS = 128
-RESULT_VALUES = 63
+# In base64, so many have nearly 32 MiB.
+RESULT_VALUES = 47
 LONGEST_KEY = "k" * 2048
 
 
