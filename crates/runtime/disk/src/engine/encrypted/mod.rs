@@ -147,11 +147,11 @@ impl EncryptedTree {
         if runs.is_empty() { Ok(()) } else { self.merge_newest(&runs, runs.len(), self.writer()?) }
     }
 
-    /// How much views keep on the disk that merges have replaced, in tables.
     pub(super) fn release_cache(&self) {
         self.files.release_cache();
     }
 
+    /// How much views keep on the disk that merges have replaced, in tables.
     pub(super) fn replaced_tables(&self) -> usize {
         self.files.replaced_bytes.load(Ordering::Relaxed).div_ceil(TABLE_BYTES) as usize
     }

@@ -37,7 +37,7 @@ pub(super) struct RunFiles {
     pub(super) damage: OnceLock<EngineError>,
     /// Of retired runs that somebody still reads.
     pub(super) replaced_bytes: AtomicU64,
-    cache: Cache<(u128, usize), Arc<Block>, BlockWeight>,
+    pub(super) cache: Cache<(u128, usize), Arc<Block>, BlockWeight>,
     reclaimer: Reclaimer,
 }
 
@@ -77,7 +77,7 @@ pub(super) struct Run {
 }
 
 #[derive(Clone)]
-struct BlockWeight;
+pub(super) struct BlockWeight;
 
 impl Weighter<(u128, usize), Arc<Block>> for BlockWeight {
     fn weight(&self, _: &(u128, usize), block: &Arc<Block>) -> u64 {
@@ -229,6 +229,9 @@ impl Run {
 /// Freeing a large file takes long, and the thread that drops the last view should not wait for it.
 impl Drop for Run {
     fn drop(&mut self) {
+        for number in 0..self.block_count() {
+            self.files.cache.remove(&(self.info.id, number));
+        }
         if *self.is_retired.get_mut() {
             self.files.replaced_bytes.fetch_sub(self.info.bytes, Ordering::Relaxed);
             if let Ok(file) = self.file.try_clone() {

@@ -253,3 +253,14 @@ fn an_unlisted_run_and_an_unfinished_manifest_are_removed() {
     assert!(open().runs().is_empty());
     assert_eq!(files(directory.path()), before);
 }
+
+#[test]
+fn the_blocks_of_a_merged_run_leave_the_cache() {
+    let (directory, keys) = (tempfile::tempdir().unwrap(), keyring("a"));
+    let tree = EncryptedTree::open(directory.path(), keys.current()).unwrap();
+    load(&tree, random_batch(&mut Rng::new(1)));
+    tree.runs()[0].cached_block(0).unwrap();
+    assert_eq!(tree.files.cache.len(), 1);
+    tree.merge_fully().unwrap();
+    assert_eq!(tree.files.cache.len(), 0);
+}
