@@ -3,6 +3,7 @@
 //! A `GET` is tried at every member before it fails. Any other request moves on only if it cannot have had an effect.
 
 use std::collections::HashMap;
+use std::error::Error;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
@@ -196,13 +197,22 @@ fn is_refused_login(status: StatusCode) -> bool {
     matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
 }
 
+/// Whether the connection closed before it took the request's body, as that of a stopping member may.
+fn is_unsent(request: &Request<Bytes>, error: &(dyn Error + 'static)) -> bool {
+    let mut causes = std::iter::successors(Some(error), |&error| error.source());
+    !request.body().is_empty()
+        && causes.any(|cause| cause.downcast_ref().is_some_and(hyper::Error::is_canceled))
+}
+
 async fn exchange(mut channel: Channel, request: &Request<Bytes>) -> Result<Response<Bytes>, Unanswered> {
     let ready = std::future::poll_fn(|cx| channel.poll_ready(cx)).await;
     ready.map_err(|error| Unanswered::NotSent(with_sources(&error)))?;
     let response = channel.call(request.clone().map(|body| Body::new(Full::new(body)))).await;
-    let response = response.map_err(|error| match client::api::is_connect_error(&error) {
-        true => Unanswered::NotSent(with_sources(&error)),
-        false => Unanswered::Lost(with_sources(&error)),
+    let response = response.map_err(|error| {
+        match client::api::is_connect_error(&error) || is_unsent(request, &error) {
+            true => Unanswered::NotSent(with_sources(&error)),
+            false => Unanswered::Lost(with_sources(&error)),
+        }
     })?;
     let (head, body) = response.into_parts();
     let body = body.collect().await.map_err(|status| Unanswered::Lost(status.message().to_owned()))?;
