@@ -44,11 +44,13 @@ class Application(ABC):
 
     def run(self, stop: threading.Event, note: Callable[..., None]) -> None:
         """Most jobs share one connection to the first member, which shows what a connection accumulates."""
+        # In turn, so that a restarted member gets its metric series back equally soon in each third of the run.
+        members = itertools.cycle(self.cluster.members)
 
         def attempt(step: Callable[[Any, str], None], name: str, connects_anew: bool) -> bool:
             try:
                 if connects_anew:
-                    with self.connect(random.choice(self.cluster.members)) as client:
+                    with self.connect(next(members)) as client:
                         step(client, name)
                 else:
                     if self.kept_client is None:
