@@ -22,6 +22,7 @@ use crate::followers::Followers;
 use crate::past_leaders::PastLeaders;
 use crate::replacement::ReplacementState;
 use crate::sentinel::events::View;
+use crate::sentinel::handover::NamedLeader;
 use crate::shards::{ShardLink, Shards};
 use crate::statistics::{SlowEntry, Statistics, abbreviated, redacted};
 use crate::tracking::{Invalidation, Tracker};
@@ -51,6 +52,7 @@ pub(crate) struct Hub {
     pub(crate) replacement: ReplacementState,
     /// What Sentinel's subscribers were last told.
     pub(crate) sentinel_view: Mutex<Option<View>>,
+    pub(crate) named_leader: Mutex<NamedLeader>,
     /// The figures of this member's replicas as of the last second, for readers that cannot wait for a script to end.
     pub(crate) recent_statistics: Mutex<Vec<redis_machine::Statistics>>,
     pub(crate) tracker: Mutex<Tracker>,
@@ -94,6 +96,7 @@ impl Hub {
             past_leaders: PastLeaders::default(),
             replacement: ReplacementState::default(),
             sentinel_view: Mutex::default(),
+            named_leader: Mutex::default(),
             recent_statistics: Mutex::default(),
             tracker: Mutex::default(),
             pause: watch::Sender::default(),

@@ -15,6 +15,8 @@ sim_hooks::bugs! {
     ReplacedKeyspaceStaysMaster,
     /// A stop or `CLIENT KILL` closes a blocked client's socket before its wait is withdrawn, so a job that is popped for it is lost
     StopDropsServedJobs,
+    /// Sentinel names the next master while a stopping one still owes replies, so clients that switch at once lose them
+    SentinelLeavesDrainingMaster,
     /// After a leader move, a Redis Cluster client's listings miss that shard
     ScanMissesMovedShard,
     /// The writes that a client has pipelined behind a `BRPOP` that waits are neither run nor answered

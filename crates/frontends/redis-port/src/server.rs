@@ -22,6 +22,7 @@ use crate::connection::Connection;
 use crate::housekeeping;
 use crate::hub::Hub;
 use crate::past_leaders::{self, PAST_LEADERS};
+use crate::sentinel::handover::{IS_DRAINING, is_draining};
 use crate::sentinel::port::SENTINEL_SUFFIX;
 use crate::session::Session;
 
@@ -67,6 +68,16 @@ impl Ports {
         ports.host.serve_peers(&PAST_LEADERS, move |keyspace| {
             std::future::ready(open_hub(&weak, &keyspace).map(|hub| hub.past_leaders.export(Instant::now())))
         });
+        let weak = Arc::downgrade(&ports);
+        let registration = ports.host.rpc().serve(&IS_DRAINING, move |keyspace| {
+            let hubs = weak.upgrade().map(|ports| lock(&ports.hubs).clone()).unwrap_or_default();
+            let mut hubs = hubs.iter().filter_map(Weak::upgrade);
+            std::future::ready(Ok(hubs.any(|hub| hub.name == keyspace && is_draining(&hub))))
+        });
+        ports.host.spawn_until_drained(Box::pin(async move {
+            let _registration = registration;
+            std::future::pending().await
+        }));
         ports
     }
 

@@ -1,16 +1,18 @@
-//! Redis clients read a large value, and leave a frozen member with commands still to run.
+//! Redis clients read a large value, and leave a frozen member with commands still to run. Then the master stops.
 
 use std::io::{self, Write};
 use std::net::Shutdown;
 use std::thread::sleep;
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use cluster::wait::eventually;
+use operator::Machines;
 use rustix::process::Signal;
 use workloads::net;
 
 use super::{ARRIVAL, large_value, pause, with_slow_disks};
+use crate::scenario::await_replicas;
 use crate::site::Site;
 
 pub const KEYSPACE: &str = "raced";
@@ -31,7 +33,59 @@ pub fn check(site: &mut Site) -> anyhow::Result<String> {
         leave_pipelines(site, node)?;
         leave_script(site, node)?;
     }
+    leave_while_served(site)?;
+    stop_master(site)?;
     Ok("each member sent a large value whole, and dropped the work of clients that had left".to_owned())
+}
+
+/// A worker closes its side while a job for it is on its way through the log.
+fn leave_while_served(site: &Site) -> anyhow::Result<()> {
+    let port = site.cluster.addresses(KEYSPACE)[0];
+    let (mut worker, mut producer) = (net::connect(port)?, net::redis(port)?);
+    worker.write_all(b"blpop served 0\r\n")?;
+    sleep(5 * ARRIVAL);
+    let reply = with_slow_disks(site, &site.cluster.running(), 3 * ARRIVAL, || {
+        producer.send_lines(&["lpush served job"])?;
+        sleep(ARRIVAL);
+        worker.shutdown(Shutdown::Write)?;
+        anyhow::Ok(io::read_to_string(worker)?)
+    })?;
+    ensure!(producer.read_text()? == "1", "a job was refused");
+    let left = producer.call("llen served")?;
+    ensure!(reply.contains("job") == (left == "0"), "a worker got {reply:?}, and {left} jobs are left");
+    Ok(())
+}
+
+/// A client may drop its connection as soon as Sentinel names another master. By then it must have had all its replies.
+fn stop_master(site: &mut Site) -> anyhow::Result<()> {
+    await_replicas(&site.admin())?;
+    let (ports, running) = (site.cluster.addresses(KEYSPACE), site.cluster.running());
+    let named_by =
+        |node: usize| net::redis(ports[node])?.call(&format!("sentinel get-master-addr-by-name {KEYSPACE}"));
+    let (master, other, named) = eventually(|| {
+        let named = named_by(running[0])?;
+        let place = running.iter().position(|node| named.starts_with(&format!("{} ", ports[*node].ip())));
+        let place = place.context("there is no master")?;
+        let other = running[(place + 1) % running.len()];
+        ensure!(named_by(other)? == named, "the Sentinels disagree");
+        Ok((running[place], other, named))
+    })?;
+    let mut worker = net::connect(ports[master])?;
+    worker.write_all(b"blpop nothing 0\r\n")?;
+    sleep(ARRIVAL);
+    with_slow_disks(site, &running, ARRIVAL, || {
+        site.signal(master, Signal::TERM)?;
+        while [named.as_str(), "nil"].contains(&named_by(other)?.as_str()) {
+            sleep(ARRIVAL / 10);
+        }
+        worker.set_read_timeout(Some(ARRIVAL / 4))?;
+        io::copy(&mut worker, &mut io::sink())
+            .context("Sentinel has left a master that still has a blocked worker")
+    })?;
+    drop(worker);
+    site.end(master, Signal::KILL)?;
+    site.revive(master)?;
+    await_replicas(&site.admin())
 }
 
 /// Each write stands behind a command that blocks. At a follower, a read before that command still waits for the leader.

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use types::sync::lock;
 
 use super::port::SENTINEL_SUFFIX;
-use super::{Instance, Subscriptions, master, quorum, replicas};
+use super::{Instance, Subscriptions, handover, master, quorum, replicas};
 use crate::client::Mail;
 use crate::hub::Hub;
 use crate::session::Session;
@@ -44,7 +44,7 @@ pub(crate) async fn watch(hub: Arc<Hub>) {
     let mut announced_leader = None;
     let mut announced_at = Instant::now();
     loop {
-        let leader = hub.shards().link(0).leader();
+        let leader = handover::follow_leader(&hub).await;
         if leader != announced_leader || announced_at.elapsed() >= REPLICAS_INTERVAL {
             announced_leader = leader;
             announced_at = Instant::now();

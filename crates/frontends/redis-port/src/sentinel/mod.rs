@@ -5,6 +5,7 @@
 
 pub(crate) mod commands;
 pub(crate) mod events;
+pub(crate) mod handover;
 pub(crate) mod port;
 mod subscriptions;
 
@@ -43,7 +44,9 @@ fn master(hub: &Hub, shards: &Shards) -> Option<Instance> {
             Some(Instance { host, port, member: None, is_down: false })
         }
         Some(Replacement::Cluster) => None,
-        None => hub.master(shards).map(|master| Instance::of(master, false)),
+        None => hub
+            .master(shards)
+            .map(|master| Instance::of(handover::named_master(hub).unwrap_or(master), false)),
     }
 }
 
