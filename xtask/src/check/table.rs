@@ -102,6 +102,7 @@ fn simulations() -> Vec<Vec<Row>> { vec![
         full("marks/discovery", MIN).runs("$sim-cluster --seed 1 --plain --members 3 --service registry-races --service gateway-races --service gateway-api"),
         full("marks/hangs", MIN).runs("$sim-cluster --seed 1 --plain --with knobs --with buggify --members 3 --service subscribers --service hung-holders"),
         full("marks/twin", MIN).runs("$sim-cluster --seed 6 --plain --members 3 --forks --service sagas"),
+        full("marks/applications", MIN).runs("$sim-cluster --seeds 2 --plain --members 3 --service etcd-clients --service jobs --service transactions --service memcached-tickets --service zookeeper-tickets --service redis-fallback"),
         full("cluster/fresh-seeds", 15 * MIN).runs("$sim-cluster --minutes 15"),
     ]),
     guarding("sim-cluster sim-env sim-hooks workloads", [

@@ -1,17 +1,23 @@
-//! A memcached client leaves a frozen member, which has answered a part of its pipeline.
+//! A memcached client leaves a frozen member, which has answered a part of its pipeline. Then that member is cut off.
 
 use std::io::{self, BufReader, Write};
 use std::net::Shutdown;
+use std::thread::sleep;
+use std::time::Duration;
 
 use anyhow::ensure;
 use cluster::wait::eventually;
+use operator::Machines;
+use rustix::process::Signal;
 use workloads::{memcached, net};
 
 use super::{large_value, pause};
+use crate::scenario::await_replicas;
 use crate::site::Site;
 
 /// As many as one batch takes.
 const NO_OPS: usize = 1024;
+const CUT_OFF_AFTER: Duration = Duration::from_secs(9);
 
 pub fn check(site: &mut Site) -> anyhow::Result<String> {
     let port = site.cluster.addresses("memcached")[0];
@@ -30,5 +36,23 @@ pub fn check(site: &mut Site) -> anyhow::Result<String> {
 
     let order = eventually(|| memcached::get(port, "order"))?;
     ensure!(order == "paid", "{port} ran a write whose client had left during its pause");
+    connect_while_cut_off(site)?;
     Ok("the rest of a pipeline did not run after its client had left".to_owned())
+}
+
+/// Clients move to another server after a broken connection, and not after an error message.
+fn connect_while_cut_off(site: &Site) -> anyhow::Result<()> {
+    let signal_others =
+        |signal| site.cluster.running()[1..].iter().try_for_each(|node| site.signal(*node, signal));
+    signal_others(Signal::STOP)?;
+    sleep(CUT_OFF_AFTER);
+    let mut stream = net::connect(site.cluster.addresses("memcached")[0])?;
+    stream.write_all(b"get order\r\n")?;
+    let reply = io::read_to_string(stream).map_err(|error| error.kind());
+    ensure!(
+        matches!(reply.as_deref(), Ok("") | Err(io::ErrorKind::ConnectionReset)),
+        "a member that is cut off answers {reply:?}"
+    );
+    signal_others(Signal::CONT)?;
+    await_replicas(&site.admin())
 }

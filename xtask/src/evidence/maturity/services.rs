@@ -4,8 +4,14 @@
 pub const CLIENT_FAULTS: &str = "client-faults";
 
 /// Rows of the table of checks that aim `sim cluster` at what fresh seeds seldom reach.
-pub const DIRECTED_RUNS: &[&str] =
-    &["marks/ports", "marks/coordination", "marks/discovery", "marks/hangs", "marks/twin"];
+pub const DIRECTED_RUNS: &[&str] = &[
+    "marks/ports",
+    "marks/coordination",
+    "marks/discovery",
+    "marks/hangs",
+    "marks/twin",
+    "marks/applications",
+];
 
 pub struct Service {
     pub name: &'static str,
