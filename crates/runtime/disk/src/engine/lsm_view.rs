@@ -22,6 +22,9 @@ use super::tree::living;
 /// A value of this size is most of its block.
 const SHARED_BYTES_MIN: usize = 8 << 10;
 
+/// More than the default limit of a write.
+const HUGE_ROW_BYTES: u64 = 2 << 20;
+
 /// Tables in the order of their keys, none of which reaches into another.
 type Run = Vec<Arc<Held>>;
 
@@ -154,8 +157,7 @@ impl View for LsmView {
         for run in &self.0.runs {
             if let Some(table) = starting_at(run, &key).first()
                 && *table.metadata.key_range.min() <= key
-                && let Some(row) =
-                    table.get(&key, SeqNo::MAX, hash).map_err(|error| self.unreadable(error))?
+                && let Some(row) = look_up(table, &key, hash).map_err(|error| self.unreadable(error))?
             {
                 return Ok(value_of(&row));
             }
@@ -176,6 +178,25 @@ impl View for LsmView {
         }
         Box::new(self.rows(bounds).map(|row| pair(&row?)))
     }
+}
+
+/// The Bloom filter of a few keys is often wrong, and the block of a huge row is too large for the cache. So a table of such rows is
+/// read once, and then asked only for the keys that it has.
+fn look_up(table: &Held, key: &[u8], hash: u64) -> lsm_tree::Result<Option<InternalValue>> {
+    if table.metadata.file_size >= table.metadata.item_count * HUGE_ROW_BYTES {
+        let hashes = match table.key_hashes.get() {
+            Some(hashes) => hashes,
+            None => {
+                let hashes = table.iter().map(|row| Ok(Bloom::get_hash(&row?.key.user_key)));
+                let hashes = hashes.collect::<lsm_tree::Result<_>>()?;
+                table.key_hashes.get_or_init(|| hashes)
+            }
+        };
+        if !hashes.contains(&hash) {
+            return Ok(None);
+        }
+    }
+    table.get(key, SeqNo::MAX, hash)
 }
 
 /// A scan's bounds as keys of the tree; `None` if it is empty.
@@ -241,4 +262,33 @@ fn value_of(row: &InternalValue) -> Option<Bytes> {
         SHARED_BYTES_MIN.. => Bytes::from_owner(row.value.clone()),
         _ => Bytes::copy_from_slice(&row.value),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use storage::WriteBatch;
+
+    use super::*;
+    use crate::engine::layer::Layer;
+    use crate::engine::lsm::Lsm;
+
+    #[test]
+    fn missing_keys_beside_a_huge_value_do_not_read_it() {
+        let (directory, space) = (tempfile::tempdir().unwrap(), Space(1));
+        let (lsm, layer) = (Lsm::open(directory.path()).unwrap(), Layer::default());
+        let mut batch = WriteBatch::default();
+        batch.remove(space, Bytes::from("a"));
+        batch.put(space, Bytes::from("z"), vec![7; 60 << 20].into());
+        layer.write(1, batch);
+        lsm.load(&layer).unwrap();
+        let view = lsm.view();
+        assert_eq!(view.get(space, b"z").unwrap().unwrap().len(), 60 << 20);
+
+        // From now on, any read of the table fails.
+        std::fs::write(lsm.path().join("tables").join(view.table_ids()[0].to_string()), "").unwrap();
+        for number in 0..20_000 {
+            assert_eq!(view.get(space, format!("m{number}").as_bytes()).unwrap(), None);
+        }
+        assert!(view.get(space, b"z").is_err());
+    }
 }

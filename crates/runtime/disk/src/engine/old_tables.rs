@@ -8,9 +8,9 @@
 //! ```
 
 use std::ops::Deref;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, TryRecvError};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Instant;
 
@@ -36,6 +36,8 @@ pub(super) struct OldTables {
 pub(super) struct Held {
     /// Until it is dropped.
     table: Option<Table>,
+    /// The hashes of its keys, once a lookup has needed them.
+    pub(super) key_hashes: OnceLock<Vec<u64>>,
     unwanted: OnDemandThread<Table>,
 }
 
@@ -49,7 +51,7 @@ impl OldTables {
 
     pub(super) fn hold(&self, table: Table) -> Held {
         self.held.fetch_add(1, Ordering::Relaxed);
-        Held { table: Some(table), unwanted: self.unwanted.clone() }
+        Held { table: Some(table), key_hashes: OnceLock::new(), unwanted: self.unwanted.clone() }
     }
 
     /// How many tables are held, or wait to be removed.
