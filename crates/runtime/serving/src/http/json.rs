@@ -16,24 +16,33 @@ use crate::routes::Pending;
 pub const BODY_BYTES_MAX: usize = 1 << 20;
 /// How long a client may take to send a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the rest of a refused body is read.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+
+/// Many clients read the response only after they have sent the whole body. If it were not taken, they would see a broken pipe instead.
+async fn discard(mut rest: Body) {
+    tokio::time::timeout(DISCARD_TIMEOUT, async { while let Some(Ok(_)) = rest.frame().await {} }).await.ok();
+}
 
 /// Reads a whole body.
 ///
 /// # Errors
 /// It is larger than `bytes_max`, breaks off, or comes too slowly.
-pub fn read_bytes(body: Body, bytes_max: usize) -> Pending<'static, Result<Bytes, ApiError>> {
+pub fn read_bytes(mut body: Body, bytes_max: usize) -> Pending<'static, Result<Bytes, ApiError>> {
     Box::pin(async move {
-        let too_large = || {
+        let too_large = |rest: Body| {
+            crate::spawn(discard(rest));
             let message = format!("the body is larger than {bytes_max} bytes");
             ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", message)
         };
         if body.size_hint().lower() > bytes_max as u64 {
-            return Err(too_large());
+            return Err(too_large(body));
         }
-        match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, bytes_max).collect()).await {
+        let read = tokio::time::timeout(BODY_TIMEOUT, Limited::new(&mut body, bytes_max).collect()).await;
+        match read {
             Ok(Ok(collected)) => Ok(collected.to_bytes()),
-            Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large()),
+            Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large(body)),
             Ok(Err(error)) => Err(ApiError::invalid(format_args!("cannot read the body: {error}"))),
             Err(_) => {
                 let message = format!("the body did not arrive within {BODY_TIMEOUT:?}");

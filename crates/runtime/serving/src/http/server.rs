@@ -115,7 +115,7 @@ async fn serve_connection(
             }
             let mut response = response.await;
             if is_http1 && response.status() == StatusCode::PAYLOAD_TOO_LARGE {
-                // The rest of the body is not read, so the client must not send its next request behind it.
+                // The rest of the body may not be read, so the client must not send its next request behind it.
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
             Ok::<_, Infallible>(response)

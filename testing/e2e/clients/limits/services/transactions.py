@@ -55,6 +55,8 @@ def largest(leader, client):
         submit("longer", [put(f"refused/{it}") for it in range(REQUEST_OPERATIONS + 1)])
     with refused("a larger request", "413.*1048576"):
         leader.ask("POST", TRANSACTIONS, {"operations": [put("refused/large", value="v" * MIB)]})
+    with refused("a request that exceeds the socket's buffers", "413"):
+        leader.ask("POST", TRANSACTIONS, bytes(16 * MIB))
     step(client, longest("long"), "commit")
     too_long = longest("refused")
     with refused("one more operation in a keyspace", "Refused.*too many operations"):
