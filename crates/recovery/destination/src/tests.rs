@@ -92,8 +92,11 @@ async fn an_upload_reports_its_progress_and_stops_when_it_is_dropped() {
         ended = destination.put_existing("log", "1", vec![0; BYTES].into(), Some(progress)) => panic!("{ended:?}"),
         moved = reported.changed() => moved.unwrap(),
     }
-    let received = listener.accept().await.unwrap().0.read_to_end(&mut Vec::new()).await.unwrap();
-    assert!((*reported.borrow() as usize..BYTES).contains(&received), "{received}");
+    let mut received = Vec::new();
+    let ended = listener.accept().await.unwrap().0.read_to_end(&mut received).await;
+    assert_eq!(ended.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
+    assert!((1..BYTES).contains(&(*reported.borrow() as usize)));
+    assert!(received.len() < BYTES, "{}", received.len());
 }
 
 #[tokio::test]
