@@ -96,7 +96,8 @@ impl Binding for RedisBinding {
         let mut hasher = DefaultHasher::new();
         match request {
             Request::Batch(batch) => {
-                let (mut cursor, mut args) = (batch.commands.cursor(), Vec::new());
+                let mut cursor = batch.commands.cursor();
+                let mut args = Vec::new();
                 while cursor.read(&mut args) && args.first().is_some_and(|name| is(name, "multi")) {}
                 let name = table().resolve(&args).map_or("", |spec| spec.name);
                 let script = args.get(1).filter(|_| matches!(name, "eval" | "evalsha" | "fcall"));

@@ -274,8 +274,10 @@ mod tests {
 
     #[test]
     fn missing_keys_beside_a_huge_value_do_not_read_it() {
-        let (directory, space) = (tempfile::tempdir().unwrap(), Space(1));
-        let (lsm, layer) = (Lsm::open(directory.path()).unwrap(), Layer::default());
+        let directory = tempfile::tempdir().unwrap();
+        let space = Space(1);
+        let lsm = Lsm::open(directory.path()).unwrap();
+        let layer = Layer::default();
         let mut batch = WriteBatch::default();
         batch.remove(space, Bytes::from("a"));
         batch.put(space, Bytes::from("z"), vec![7; 60 << 20].into());

@@ -259,7 +259,9 @@ mod tests {
 
     #[test]
     fn keys_that_come_and_go_do_not_fill_it() {
-        let (cache, space, value) = (RowCache::default(), Space(1), Some(Bytes::from_static(b"value")));
+        let cache = RowCache::default();
+        let space = Space(1);
+        let value = Some(Bytes::from_static(b"value"));
         cache.insert(0, space, b"lasting", &value, || true);
         for version in 1..10_000 {
             let key = Bytes::from(version.to_string());

@@ -41,7 +41,8 @@ impl<T> Flows<T> {
 
     /// Removes the items that `is_unwanted` chooses. It is also told whether the item's flow has at least an equal share of all items.
     pub(super) fn extract(&mut self, mut is_unwanted: impl FnMut(&T, bool) -> bool) -> Vec<T> {
-        let (mut unwanted, flows) = (Vec::new(), self.queues.len());
+        let mut unwanted = Vec::new();
+        let flows = self.queues.len();
         self.queues.retain_mut(|(_, queue)| {
             let is_heavy = queue.len() * flows >= self.len;
             for item in std::mem::take(queue) {
