@@ -34,6 +34,8 @@ pub(crate) enum Mail {
     ShardsChanged,
     /// `CLIENT UNBLOCK`.
     Unblock { with_error: bool },
+    /// Nothing may be popped for the blocked command before `until`. The connection drops `pending` once that is certain.
+    SuspendPop { until: tokio::time::Instant, pending: Arc<()> },
     /// Sentinel's events, for the client to pick from.
     Sentinel(Arc<[Event]>),
     /// Another server has replaced the keyspace.
@@ -85,6 +87,8 @@ pub(crate) struct Profile {
     pub(crate) is_paused: bool,
     pub(crate) is_monitor: bool,
     pub(crate) is_follower: bool,
+    /// It has subscribed to Sentinel's events.
+    pub(crate) follows_sentinel: bool,
     /// The bytes of the last command.
     pub(crate) input_bytes: usize,
     pub(crate) unsent_bytes: usize,
@@ -122,6 +126,7 @@ impl Client {
             is_paused: false,
             is_monitor: false,
             is_follower: false,
+            follows_sentinel: false,
             input_bytes: 0,
             unsent_bytes: 0,
         };

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use redis_machine::{Commands, Error, LargeValues, Outcome, Output, Request, ScriptReads, slot_of};
+use redis_machine::{Commands, Error, LargeValues, Outcome, Output, Request, ScriptReads, flag, slot_of};
 use redis_store::{Answer, Mode, Replies};
 use sim_hooks::{knob, reached};
 
@@ -303,6 +303,7 @@ fn count_batch(session: &Session, replies: Replies<'_>, elapsed: Duration) {
 /// Acts on all mail.
 pub(crate) async fn read_mail(session: &mut Session) {
     let mut unblocking = None;
+    let mut suspensions = Vec::new();
     for mail in session.client.take_mail(|_| true) {
         match mail {
             Mail::Served(reply) => finish_wait(session, &reply),
@@ -318,12 +319,16 @@ pub(crate) async fn read_mail(session: &mut Session) {
             }
             Mail::Replaced => session.is_closing |= session.client.profile().is_subscriber(),
             Mail::Unblock { with_error } => unblocking = Some(with_error),
+            Mail::SuspendPop { until, pending } => suspensions.push((until, pending)),
             push => write_push(session, push),
         }
     }
     // Last, so that a reply that has arrived is not thrown away.
     if let Some(with_error) = unblocking {
         Box::pin(stop_waiting(session, with_error)).await;
+    }
+    for (until, _pending) in suspensions {
+        Box::pin(suspend_pop(session, until)).await;
     }
 }
 
@@ -392,28 +397,51 @@ pub(crate) async fn wake_blocked(session: &mut Session) {
     }
 }
 
-/// Ends a wait through the log, since the machine may be serving it at this moment.
 async fn stop_waiting(session: &mut Session, with_error: bool) {
-    let Some(shard) = session.blocked.as_ref().map(Blocked::shard) else { return };
+    if !leave_shard(session).await {
+        return;
+    }
+    let mut out = Output::new(session.out.is_resp3);
+    if with_error {
+        out.error(&Error::fixed("UNBLOCKED client unblocked via CLIENT UNBLOCK"));
+    } else {
+        out.null_array();
+    }
+    finish_wait(session, &out.bytes);
+}
+
+/// Keeps a blocked write in the connection, and has it sent again at `until`.
+async fn suspend_pop(session: &mut Session, until: tokio::time::Instant) {
+    let since = tokio::time::Instant::now();
+    let writes = session.blocked.as_ref().is_some_and(|blocked| blocked.spec.has(flag::WRITE));
+    if writes
+        && since < until
+        && leave_shard(session).await
+        && let Some(blocked) = &mut session.blocked
+    {
+        reached!("a deposed master suspends a blocked pop");
+        blocked.place = WaitPlace::Connection { since, retry_at: until };
+    }
+}
+
+/// Withdraws a wait through the log, since the machine may be serving it at this moment. Returns whether it is known to have had no effect.
+async fn leave_shard(session: &mut Session) -> bool {
+    let Some(shard) = session.blocked.as_ref().map(Blocked::shard) else { return false };
     if let Some(shard) = shard
         && propose(session, shard, Request::Unblock(session.id())).await.is_err()
     {
-        return fail(session, Failure::Unknown);
+        fail(session, Failure::Unknown);
+        return false;
     }
     let is_gap = |mail: &Mail| matches!(mail, Mail::Gap(of) if Some(*of) == shard);
     let mut mail =
         session.client.take_mail(|mail| matches!(mail, Mail::Served(_) | Mail::Requeue(_)) || is_gap(mail));
     session.is_closing |= mail.extract_if(.., |mail| is_gap(mail)).count() > 0;
-    let mut out = Output::new(session.out.is_resp3);
-    match mail.pop() {
-        Some(Mail::Served(reply)) => {
-            reached!("a blocked client is served just as its time is up");
-            out.bytes = reply;
-        }
-        // The reply may have been lost in a gap, so this must not claim that nothing was popped.
-        _ if session.is_closing || session.client.is_closed() => return,
-        _ if with_error => out.error(&Error::fixed("UNBLOCKED client unblocked via CLIENT UNBLOCK")),
-        _ => out.null_array(),
+    if let Some(Mail::Served(reply)) = mail.pop() {
+        reached!("a blocked client is served just as its time is up");
+        finish_wait(session, &reply);
+        return false;
     }
-    finish_wait(session, &out.bytes);
+    // The reply may have been lost in a gap.
+    !session.is_closing && !session.client.is_closed()
 }

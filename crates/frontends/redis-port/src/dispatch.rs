@@ -120,6 +120,10 @@ fn admit(session: &Session, spec: &'static Spec, args: &[&[u8]]) -> Result<Admit
     if matches!(spec.name, "flushall" | "flushdb") {
         redis_store::note_flush(session.id(), &session.login.user());
     }
+    if matches!(spec.name, "subscribe" | "psubscribe") {
+        session.client.profile().follows_sentinel |=
+            session.sentinel.is_some() || args[1..].iter().any(|name| sentinel::may_name_event(name));
+    }
     Ok(Admitted {
         spec,
         slot: if session.shards.is_cluster() { sharded::route(session, spec, args)? } else { None },

@@ -185,7 +185,7 @@ async fn follow_users_and_limits(hub: Arc<Hub>) {
             hub.clients().iter().for_each(|client| client.send(Mail::CheckRights(None)));
         }
         if hub.pause.borrow().is_some_and(|pause| pause.until <= tokio::time::Instant::now()) {
-            hub.set_pause(None);
+            hub.end_pause();
         }
         let keys_max = hub.settings().number("tracking-table-max-keys") as usize;
         hub.invalidate(|tracker| tracker.shrink(keys_max));

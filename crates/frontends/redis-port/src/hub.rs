@@ -27,7 +27,7 @@ use crate::shards::{ShardLink, Shards};
 use crate::statistics::{SlowEntry, Statistics, abbreviated, redacted};
 use crate::tracking::{Invalidation, Tracker};
 
-/// `CLIENT PAUSE`.
+/// `CLIENT PAUSE`, or the pause of a master that Sentinel's clients are leaving.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pause {
     pub(crate) until: tokio::time::Instant,
@@ -224,13 +224,25 @@ impl Hub {
     pub(crate) fn close(&self) {
         self.is_closed.store(true, Ordering::SeqCst);
         self.clients().iter().for_each(|client| client.close());
-        self.set_pause(None);
+        self.end_pause();
     }
 
-    pub(crate) fn set_pause(&self, pause: Option<Pause>) {
+    /// A new pause never shortens or weakens the current one.
+    pub(crate) fn extend_pause(&self, new: Pause) {
         self.pause.send_modify(|current| {
-            *current = pause;
-            self.is_paused.store(pause.is_some(), Ordering::Relaxed);
+            let old = current.filter(|old| old.until > tokio::time::Instant::now()).unwrap_or(new);
+            *current = Some(Pause {
+                until: old.until.max(new.until),
+                includes_reads: old.includes_reads || new.includes_reads,
+            });
+            self.is_paused.store(true, Ordering::Relaxed);
+        });
+    }
+
+    pub(crate) fn end_pause(&self) {
+        self.pause.send_modify(|current| {
+            *current = None;
+            self.is_paused.store(false, Ordering::Relaxed);
         });
     }
 

@@ -17,6 +17,8 @@ sim_hooks::bugs! {
     StopDropsServedJobs,
     /// Sentinel names the next master while a stopping one still owes replies, so clients that switch at once lose them
     SentinelLeavesDrainingMaster,
+    /// After a leader move, the old master pops jobs for clients that are leaving it
+    DeposedMasterKeepsPopping,
     /// After a leader move, a Redis Cluster client's listings miss that shard
     ScanMissesMovedShard,
     /// The writes that a client has pipelined behind a `BRPOP` that waits are neither run nor answered

@@ -22,7 +22,7 @@ use crate::connection::Connection;
 use crate::housekeeping;
 use crate::hub::Hub;
 use crate::past_leaders::{self, PAST_LEADERS};
-use crate::sentinel::handover::{IS_DRAINING, is_draining};
+use crate::sentinel::handover::{IS_DRAINING, PAUSE_WRITES, is_draining, pause_writes};
 use crate::sentinel::port::SENTINEL_SUFFIX;
 use crate::session::Session;
 
@@ -67,6 +67,14 @@ impl Ports {
         let weak = Arc::downgrade(&ports);
         ports.host.serve_peers(&PAST_LEADERS, move |keyspace| {
             std::future::ready(open_hub(&weak, &keyspace).map(|hub| hub.past_leaders.export(Instant::now())))
+        });
+        let weak = Arc::downgrade(&ports);
+        ports.host.serve_peers(&PAUSE_WRITES, move |keyspace| {
+            let hub = open_hub(&weak, &keyspace);
+            async move {
+                pause_writes(&*hub?).await;
+                Ok(())
+            }
         });
         let weak = Arc::downgrade(&ports);
         let registration = ports.host.rpc().serve(&IS_DRAINING, move |keyspace| {

@@ -35,7 +35,7 @@ pub(crate) enum ReplyMode {
 pub(crate) enum WaitPlace {
     /// In the machine of this shard.
     Shard(usize),
-    /// In the connection, because its slot is moving and no shard takes it.
+    /// In the connection, because its slot is moving and no shard takes it, or because its client may be about to leave.
     Connection { since: tokio::time::Instant, retry_at: tokio::time::Instant },
 }
 

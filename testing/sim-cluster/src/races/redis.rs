@@ -1,4 +1,4 @@
-//! Redis clients read a large value, and leave a frozen member with commands still to run. Then the master stops.
+//! Redis clients read a large value, and leave a frozen member with commands still to run. Then the master moves, and stops.
 
 use std::io::{self, Write};
 use std::net::Shutdown;
@@ -11,7 +11,7 @@ use operator::Machines;
 use rustix::process::Signal;
 use workloads::net;
 
-use super::{ARRIVAL, large_value, pause, with_slow_disks};
+use super::{ARRIVAL, large_value, lead, pause, with_slow_disks};
 use crate::scenario::await_replicas;
 use crate::site::Site;
 
@@ -34,6 +34,7 @@ pub fn check(site: &mut Site) -> anyhow::Result<String> {
         leave_script(site, node)?;
     }
     leave_while_served(site)?;
+    move_master(site)?;
     stop_master(site)?;
     Ok("each member sent a large value whole, and dropped the work of clients that had left".to_owned())
 }
@@ -53,6 +54,35 @@ fn leave_while_served(site: &Site) -> anyhow::Result<()> {
     ensure!(producer.read_text()? == "1", "a job was refused");
     let left = producer.call("llen served")?;
     ensure!(reply.contains("job") == (left == "0"), "a worker got {reply:?}, and {left} jobs are left");
+    Ok(())
+}
+
+/// One worker leaves soon after Sentinel has named another master, and reads nothing more. Its job must go to the worker that stays.
+fn move_master(site: &Site) -> anyhow::Result<()> {
+    await_replicas(&site.admin())?;
+    let ports = site.cluster.addresses(KEYSPACE);
+    let [old, new, ..] = site.cluster.running()[..] else { anyhow::bail!("a leader move needs two members") };
+    lead(site, old, KEYSPACE)?;
+    let mut sentinel = net::redis(ports[new])?;
+    eventually(|| {
+        let named = sentinel.call(&format!("sentinel get-master-addr-by-name {KEYSPACE}"))?;
+        ensure!(named.starts_with(&format!("{} ", ports[old].ip())), "Sentinel names {named}");
+        Ok(())
+    })?;
+    sentinel.call("subscribe +switch-master")?;
+    let mut leaving = net::connect(ports[old])?;
+    leaving.write_all(b"blpop moved 0\r\n")?;
+    sleep(ARRIVAL);
+    let mut staying = net::redis(ports[old])?;
+    staying.send_lines(&["blpop moved 0"])?;
+    sleep(ARRIVAL);
+    lead(site, new, KEYSPACE)?;
+    sentinel.read_text()?;
+    net::redis(ports[new])?.call("lpush moved job")?;
+    sleep(ARRIVAL);
+    drop(leaving);
+    let reply = staying.read_text().context("the old master popped a job for a worker that was leaving")?;
+    ensure!(reply == "moved job", "the worker that stayed got {reply:?}");
     Ok(())
 }
 

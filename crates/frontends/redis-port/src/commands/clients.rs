@@ -30,8 +30,12 @@ pub(super) fn run(session: &Session, subcommand: &str, args: &[&[u8]], out: &mut
         }
         "kill" => kill(session, args, out)?,
         "unblock" => out.flag(unblock(hub, args)?),
+        "pause" => {
+            hub.extend_pause(parse_pause(args)?);
+            out.ok();
+        }
         _ => {
-            hub.set_pause(if subcommand == "pause" { Some(pause(hub, args)?) } else { None });
+            hub.end_pause();
             out.ok();
         }
     }
@@ -116,20 +120,12 @@ fn unblock(hub: &Hub, args: &[&[u8]]) -> Result<bool> {
     Ok(client.inspect(|client| client.send(Mail::Unblock { with_error })).is_some())
 }
 
-/// A new pause never shortens or weakens the current one.
-fn pause(hub: &Hub, args: &[&[u8]]) -> Result<Pause> {
+fn parse_pause(args: &[&[u8]]) -> Result<Pause> {
     let ms = parse_i64(args[0]).ok_or(Error::fixed("ERR timeout is not an integer or out of range"))?;
     let ms = u64::try_from(ms).map_err(|_| Error::new("timeout is negative"))?;
     let mut options = Options(&args[1..]);
     let includes_reads = options.accept("all") || !options.accept("write");
     options.finish().map_err(|_| Error::new("CLIENT PAUSE mode must be WRITE or ALL"))?;
-    let now = tokio::time::Instant::now();
-    let until = now + Duration::from_millis(ms.min(PAUSE_MS_MAX));
-    Ok(match hub.pause.borrow().filter(|current| current.until > now) {
-        Some(current) => Pause {
-            until: until.max(current.until),
-            includes_reads: includes_reads || current.includes_reads,
-        },
-        None => Pause { until, includes_reads },
-    })
+    let until = tokio::time::Instant::now() + Duration::from_millis(ms.min(PAUSE_MS_MAX));
+    Ok(Pause { until, includes_reads })
 }

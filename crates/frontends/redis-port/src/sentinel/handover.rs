@@ -1,29 +1,43 @@
-//! Keeps Sentinel from naming a new master while the old one, which is stopping, still owes replies.
+//! Keeps Sentinel from naming a new master while the old one still owes replies.
 //!
-//! A stopping member hands its leadership over before it drains its connections. node-redis destroys its connection as soon as it hears of
-//! another master, and would lose a job that has just been popped.
+//! node-redis destroys its connection as soon as it hears of another master, and would lose a job that has just been popped.
+//! A master that stops is named until it has drained its connections. One that goes on running pauses its writes while clients move.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use rpc::{Codec, Method};
 use sim_hooks::{planted, reached};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use types::NodeId;
 use types::sync::lock;
 
+use crate::client::Mail;
 use crate::endpoints::Endpoint;
-use crate::hub::Hub;
+use crate::hub::{Hub, Pause};
 
 /// Asks for [`is_draining`]. The request is a keyspace's name.
 pub(crate) const IS_DRAINING: Method<String, bool> =
     Method::new("redis.is-draining", Codec::WIRE, Codec::WIRE);
+
+/// Asks for [`pause_writes`]. The request is a keyspace's name.
+pub(crate) const PAUSE_WRITES: Method<String, ()> =
+    Method::new("redis.pause-writes", Codec::WIRE, Codec::EMPTY);
 
 /// A frozen master delays the news of its successor by this much.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// One client that takes no replies must not keep the others from the new master.
 const HOLD_MAX: Duration = Duration::from_secs(3);
+
+/// In this time, the writes in progress must finish, and clients must hear of the new master and leave. A busy process with
+/// several node-redis clients takes a second for that.
+const WRITE_PAUSE: Duration = Duration::from_secs(2);
+
+/// The part of the pause that the writes in progress may take, and how often they are checked.
+const FINISH_MAX: Duration = Duration::from_millis(400);
+const FINISH_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The leader as Sentinel knows it.
 #[derive(Clone, Copy, Default)]
@@ -38,14 +52,36 @@ pub(crate) fn is_draining(hub: &Hub) -> bool {
     is_stopping && !(hub.is_closed() && hub.clients().is_empty())
 }
 
-/// Moves on to the shard's leader, unless the last one is draining. Returns the one that is named now.
+/// Holds back new writes and blocked pops. Returns when the writes in progress are answered, or after [`FINISH_MAX`].
+pub(crate) async fn pause_writes(hub: &Hub) {
+    planted!(DeposedMasterKeepsPopping => return);
+    let start = Instant::now();
+    let until = start + WRITE_PAUSE;
+    hub.extend_pause(Pause { until, includes_reads: false });
+    let mut busy = Vec::new();
+    for client in hub.clients().into_iter().filter(|client| !client.profile().is_follower) {
+        let pending = Arc::new(());
+        let watched = Arc::downgrade(&pending);
+        client.send(Mail::SuspendPop { until, pending });
+        busy.push((client, watched));
+    }
+    // A connection reads its mail only between two batches.
+    while !busy.is_empty() && start.elapsed() < FINISH_MAX {
+        sleep(FINISH_INTERVAL).await;
+        busy.retain(|(client, mail)| {
+            mail.strong_count() > 0 && !client.is_closed() && !client.profile().is_paused
+        });
+    }
+}
+
+/// Moves on to the shard's leader, once clients can safely leave the last one. Returns the one that is named now.
 pub(super) async fn follow_leader(hub: &Hub) -> Option<NodeId> {
     let named = *lock(&hub.named_leader);
     let current = hub.shards().link(0).leader();
     let deposed_at = named.deposed_at.unwrap_or_else(Instant::now);
-    let next = match named.member {
-        Some(old) if Some(old) != current && deposed_at.elapsed() < HOLD_MAX && ask(hub, old).await => {
-            reached!("Sentinel names a stopping master until it has drained");
+    let deposed = named.member.filter(|old| Some(*old) != current && deposed_at.elapsed() < HOLD_MAX);
+    let next = match deposed {
+        Some(old) if !release(hub, old, current).await => {
             NamedLeader { deposed_at: Some(deposed_at), ..named }
         }
         _ => NamedLeader { member: current, deposed_at: None },
@@ -61,12 +97,39 @@ pub(super) fn named_master(hub: &Hub) -> Option<Endpoint> {
     hub.hosts(0).into_iter().find(|host| host.member == named && hub.is_up(named))
 }
 
-async fn ask(hub: &Hub, member: NodeId) -> bool {
-    if member == hub.member() {
-        return is_draining(hub);
-    }
+/// Prepares `old` for its clients to leave. Returns false if it must stay the named master for now.
+async fn release(hub: &Hub, old: NodeId, successor: Option<NodeId>) -> bool {
     // One that cannot answer, or is of an earlier release, is not waited for.
-    hub.host.rpc().is_enabled()
-        && hub.is_up(member)
-        && hub.host.rpc().call(member, &IS_DRAINING, &hub.name, ASK_TIMEOUT).await.unwrap_or(false)
+    let Some(is_draining) = ask_if_draining(hub, old).await else { return true };
+    if is_draining {
+        reached!("Sentinel names a stopping master until it has drained");
+        return false;
+    }
+    if !has_listeners(hub) {
+        return true;
+    }
+    if successor.is_none() {
+        return false; // the pause could end before the election does
+    }
+    if old == hub.member() {
+        pause_writes(hub).await;
+    } else {
+        hub.host.rpc().call(old, &PAUSE_WRITES, &hub.name, ASK_TIMEOUT).await.ok(); // if not, it has failed or stopped
+    }
+    true
+}
+
+/// Whether a client may act on this member's `+switch-master`. Without one, nobody leaves, and no pause is needed.
+fn has_listeners(hub: &Hub) -> bool {
+    hub.shards().count() == 1 && hub.clients().iter().any(|client| client.profile().follows_sentinel)
+}
+
+async fn ask_if_draining(hub: &Hub, member: NodeId) -> Option<bool> {
+    if member == hub.member() {
+        return Some(is_draining(hub));
+    }
+    if !hub.host.rpc().is_enabled() || !hub.is_up(member) {
+        return None;
+    }
+    hub.host.rpc().call(member, &IS_DRAINING, &hub.name, ASK_TIMEOUT).await.ok()
 }
