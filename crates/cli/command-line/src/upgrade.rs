@@ -1,7 +1,7 @@
 //! `althing upgrade`: shows a cluster's versions, and finalizes an upgrade.
 
 use api_types::keyspace::CHANGE_TIMEOUT;
-use api_types::upgrade::{FINALIZE_PATH, PATH, UpgradeStatus};
+use api_types::upgrade::{FINALIZE_PATH, MemberVersions, PATH, UpgradeStatus};
 use clap::Subcommand;
 use client::Client;
 use client::api::ApiFailure;
@@ -30,6 +30,9 @@ pub async fn run(client: &Client, command: &UpgradeCommand) -> Outcome {
         UpgradeCommand::Finalize => patient.api_json(Method::POST, FINALIZE_PATH, Default::default()).await,
     };
     let status: UpgradeStatus = answer.map_err(failure)?;
+    if matches!(command, UpgradeCommand::Finalize) {
+        check_newest_is_active(&status)?;
+    }
     if client.json {
         return output::json(&serde_json::json!(status));
     }
@@ -38,6 +41,20 @@ pub async fn run(client: &Client, command: &UpgradeCommand) -> Outcome {
         output::line(groups(&status))?;
     }
     output::line(summary(&status))
+}
+
+/// A member that is not upgraded finalizes only its own version, and calls that a success.
+fn check_newest_is_active(status: &UpgradeStatus) -> Result<(), Failure> {
+    let newest = status.members.iter().filter_map(|member| member.supported).max();
+    let Some(newest) = newest.filter(|newest| *newest > status.version) else { return Ok(()) };
+    let older = status.members.iter().filter(|member| member.supported < Some(newest));
+    let older: Vec<_> = older.map(MemberVersions::label).collect();
+    Err(Failure::new(format_args!(
+        "the cluster is not fully upgraded: version {} stays active, because an older version of althing runs on {}",
+        status.version,
+        older.join(", ")
+    ))
+    .next("upgrade every member first"))
 }
 
 fn members(status: &UpgradeStatus) -> Table {
@@ -89,5 +106,29 @@ fn failure(failure: ApiFailure) -> Failure {
             Failure::from(lost).next("althing upgrade finalize")
         }
         other => other.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_members_success_is_a_failure_if_another_member_is_upgraded() {
+        let failure = check_newest_is_active(&finalized_at_5([5, 6, 5])).unwrap_err();
+        assert!(failure.what().ends_with("runs on n1, n3"), "{}", failure.what());
+        assert!(check_newest_is_active(&finalized_at_5([5, 5, 5])).is_ok());
+    }
+
+    fn finalized_at_5(supported: [u8; 3]) -> UpgradeStatus {
+        let member = |(number, supported): (u8, u8)| MemberVersions {
+            id: number.to_string(),
+            name: format!("n{number}"),
+            supported: Some(supported),
+            bound: Some(5),
+            error: None,
+        };
+        let members = (1..).zip(supported).map(member).collect();
+        UpgradeStatus { version: 5, supported: 5, finalized: true, members, groups: Vec::new() }
     }
 }

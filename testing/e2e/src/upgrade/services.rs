@@ -70,6 +70,8 @@ impl Upgrade {
             others[0],
             &format!("older version of althing runs on member {}", self.cluster.name(last)),
         )?;
+        let asked_last = self.cluster.althing(last);
+        asked_last.is_refused("upgrade finalize", "the cluster is not fully upgraded")?;
         // Only a member that is not bound can go back.
         self.roll(&others[..1], released, "downgraded after the refusal")?;
         self.roll(&[others[0], last], new, "upgraded again")?;
