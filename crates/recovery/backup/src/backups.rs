@@ -60,6 +60,7 @@ impl Backups {
         }
         Manifest {
             disks: self.cluster.disks(),
+            cluster_version: Some(keyspaces.default_store().version().0),
             ..destination::manifest_of(catalog, keyspaces.default_store().protocol().to_string(), gaps)
         }
     }

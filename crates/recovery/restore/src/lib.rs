@@ -21,6 +21,7 @@ pub mod target;
 mod tests;
 mod unfilled;
 mod users;
+mod version;
 mod whole_cluster;
 
 use backup_files::format::Formats;

@@ -9,14 +9,14 @@ use backup_files::directory;
 use backup_files::format::{Restore, Verified};
 use client::Client;
 use futures_util::future::LocalBoxFuture;
-use keyspaces::{DEFAULT, EVENTUAL};
+use keyspaces::{DEFAULT, EVENTUAL, SYSTEM};
 use recovery_core::restore::Bump;
 use recovery_core::restore::keyspace::{Keyspace, Method, Place, Refusal, Step, plan, staging_name};
 use report::failure::{Failure, Outcome};
 use report::output;
 use serde_json::Value;
 
-use crate::{Chosen, Options, bump_of, catalog};
+use crate::{Chosen, Options, bump_of, catalog, version};
 
 struct Driver<'a> {
     cluster: Client,
@@ -53,6 +53,9 @@ pub fn restore_keyspace<'a>(
             entry.name.clone_from(other);
             file.keep_forever();
             bump = Bump::given(options.bump_revision.unwrap_or(0));
+        }
+        if entry.name == SYSTEM {
+            version::check_system_fits(&cluster, &manifest).await?;
         }
         let mut driver = Driver { cluster, manifest, entry, file, present, bump, options, saved: None };
         for step in steps {

@@ -13,7 +13,7 @@ use report::failure::Failure;
 use report::output;
 
 use crate::session::Session;
-use crate::{Options, bump_of, catalog};
+use crate::{Options, bump_of, catalog, version};
 
 struct Driver<'a> {
     core: ClusterRestore,
@@ -39,6 +39,9 @@ pub fn restore_files<'a>(
 ) -> LocalBoxFuture<'a, Result<(), Failure>> {
     Box::pin(async move {
         let session = Session::find(client).await?;
+        if let Some(manifest) = manifest.filter(|_| has_system(backup)) {
+            version::check_system_fits(client, manifest).await?;
+        }
         let existing = match backup {
             [(only, _)] if only.name == DEFAULT => Vec::new(),
             _ => client.api_get::<KeyspaceList>(PATH).await?.keyspaces,
@@ -92,8 +95,7 @@ impl Driver<'_> {
             Step::Finish(at) => file(at).finish(&client_of(at), self.how()).await,
             Step::RecordFork => {
                 let Some(manifest) = self.manifest else { return Ok(()) };
-                let has_system = backup.iter().any(|(entry, _)| entry.name == SYSTEM);
-                catalog::record_fork(&cluster, manifest, has_system, self.options).await
+                catalog::record_fork(&cluster, manifest, has_system(backup), self.options).await
             }
             Step::AdmitUsers => self.session.finish(self.auth).await,
         }
@@ -116,6 +118,10 @@ impl Driver<'_> {
             None => failure,
         }
     }
+}
+
+fn has_system(backup: &[(Entry, Verified)]) -> bool {
+    backup.iter().any(|(entry, _)| entry.name == SYSTEM)
 }
 
 fn saved(entry: &Entry, existing: &[KeyspaceInfo]) -> Saved {

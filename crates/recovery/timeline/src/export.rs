@@ -154,7 +154,11 @@ impl Replayer {
                         sole,
                         failure,
                     };
-                    shards.save(entry, &path).await?
+                    let saved = shards.save(entry, &path).await?;
+                    let version =
+                        shards.sole.into_inner().map(|mut shard| shard.replay.machine().version().0);
+                    manifest.cluster_version = manifest.cluster_version.max(version);
+                    saved
                 }
             };
             entry.record(saved);

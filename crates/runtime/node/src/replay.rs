@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use encryption::Keyring;
-use state_machine::{Applier, Content, Fatal, InstallError, Output, StagedChunks};
+use state_machine::{Applier, Content, Fatal, InstallError, Output, StagedChunks, Version};
 use types::{Epoch, Slot, Time};
 
 use crate::binding::Binding;
@@ -24,6 +24,9 @@ pub trait ReplayedMachine: Send {
 
     /// The last slot that the state holds.
     fn applied(&self) -> Slot;
+
+    /// The version that is active at that slot.
+    fn version(&self) -> Version;
 
     /// Applies the next entries.
     ///
@@ -88,6 +91,10 @@ impl<B: Binding> ReplayedMachine for Replayer<B> {
 
     fn applied(&self) -> Slot {
         self.applier.applied().0
+    }
+
+    fn version(&self) -> Version {
+        self.applier.version()
     }
 
     fn apply(&mut self, entries: &[(Epoch, Content)]) -> Result<(), Fatal> {

@@ -141,3 +141,34 @@ fn a_restore_drops_no_token_in_a_cluster_that_has_not_raised_its_version() {
     stdout_of(&[&at, ROOT, "snapshot", "restore", &backup]);
     assert!(has_token(&at));
 }
+
+#[test]
+fn system_is_not_restored_into_a_cluster_of_an_older_version() {
+    let files = Files::new();
+    let (archive, live, stopped) = (files.path("archive"), files.path("live"), files.path("stopped"));
+    fs::create_dir(&archive).unwrap();
+    let flags = [&format!("--backup-to={archive}"), "--backup-continuous", "--archive-interval=1s"];
+    let source = files.start("source", &flags);
+    source.client(&["keyspace", "create", "system"]);
+    source.client(&["tx", "run", "--id", "once", "--put", "a=1"]);
+    source.client(&["snapshot", "save", "--all", &live]);
+    let copy = ["snapshot", "restore", &archive, "--keyspace=system", "--as=copy"];
+    wait_for("system in the archive", || run(&source.with_endpoint(&copy)).status.success().then_some(()));
+    drop(source);
+    stdout_of(&["snapshot", "save", "--all", &stopped, "--data-dir", &files.path("source")]);
+
+    let layout = plan(3).with_flags(&QUICK);
+    let (_members, at) = (start_with_a_restart(&layout), format!("--endpoints={}", layout.endpoints()));
+    std::thread::scope(|scope| {
+        for what in [vec![&*live], vec![&stopped], vec![&archive], vec![&live, "--keyspace=system"]] {
+            let command = [vec![&*at, "snapshot", "restore"], what].concat();
+            scope.spawn(move || {
+                let refusal = failure_of(&command);
+                assert!(refusal.contains("system needs cluster version"), "{command:?}: {refusal}");
+            });
+        }
+    });
+    stdout_of(&[&at, "upgrade", "finalize"]);
+    stdout_of(&[&at, "snapshot", "restore", &live]);
+    assert!(stdout_of(&[&at, "tx", "show", "once"]).contains("committed"));
+}

@@ -41,6 +41,9 @@ pub struct Manifest {
     /// The moment that the backup holds, in milliseconds since 1970. Without it, each keyspace is from a moment of its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moment_ms: Option<i64>,
+    /// The cluster version that it was taken at, which the rows in `system` follow. Releases up to 0.6.0 record none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_version: Option<u8>,
     /// The history that it is from, if the cluster has forked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<History>,
