@@ -47,7 +47,7 @@ pub async fn run(client: &Client, command: &UpgradeCommand) -> Outcome {
 fn check_newest_is_active(status: &UpgradeStatus) -> Result<(), Failure> {
     let newest = status.members.iter().filter_map(|member| member.supported).max();
     let Some(newest) = newest.filter(|newest| *newest > status.version) else { return Ok(()) };
-    let older = status.members.iter().filter(|member| member.supported < Some(newest));
+    let older = status.members.iter().filter(|member| member.supported.is_some_and(|it| it < newest));
     let older: Vec<_> = older.map(MemberVersions::label).collect();
     Err(Failure::new(format_args!(
         "the cluster is not fully upgraded: version {} stays active, because an older version of althing runs on {}",
@@ -118,6 +118,14 @@ mod tests {
         let failure = check_newest_is_active(&finalized_at_5([5, 6, 5])).unwrap_err();
         assert!(failure.what().ends_with("runs on n1, n3"), "{}", failure.what());
         assert!(check_newest_is_active(&finalized_at_5([5, 5, 5])).is_ok());
+    }
+
+    #[test]
+    fn a_member_that_does_not_answer_is_not_called_old() {
+        let mut status = finalized_at_5([5, 6, 5]);
+        status.members[2].supported = None;
+        let failure = check_newest_is_active(&status).unwrap_err();
+        assert!(failure.what().ends_with("runs on n1"), "{}", failure.what());
     }
 
     fn finalized_at_5(supported: [u8; 3]) -> UpgradeStatus {

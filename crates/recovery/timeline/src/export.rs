@@ -155,6 +155,7 @@ impl Replayer {
                         failure,
                     };
                     let saved = shards.save(entry, &path).await?;
+                    // Only the replayed state knows the moment's version. `default` and `system` have one shard each.
                     let version =
                         shards.sole.into_inner().map(|mut shard| shard.replay.machine().version().0);
                     manifest.cluster_version = manifest.cluster_version.max(version);
