@@ -138,11 +138,17 @@ async fn a_retry_finds_its_place_and_a_re_entry_counts() {
 async fn a_waiter_that_times_out_or_disconnects_leaves_unless_it_can_retry() {
     let (_cluster, api) = start().await;
     let holder = api.acquire(json!({})).await;
-    assert_eq!(api.acquire(json!({ "timeout_ms": 20 })).await["error"], "timed_out");
-    assert_eq!(api.lock().await["waiters"], json!([]));
-
     let waiters = [api.spawn(json!({})), api.spawn(json!({ "request_id": "r" }))];
     api.until_waiting(2).await;
+    let queue = api.lock().await["waiters"].take();
+
+    // A waiter is listed before its join has returned, and loses its place if it disconnects in between. These later writes return later.
+    assert_eq!(api.acquire(json!({ "timeout_ms": 20 })).await["error"], "timed_out");
+    let fences = |waiters: &Value| -> Vec<Value> {
+        waiters.as_array().unwrap().iter().map(|waiter| waiter["fence"].clone()).collect()
+    };
+    assert_eq!(fences(&api.lock().await["waiters"]), fences(&queue));
+
     waiters.iter().for_each(JoinHandle::abort);
     api.until_waiting(1).await;
     let kept = api.lock().await["waiters"][0].clone();
@@ -181,13 +187,14 @@ async fn waits_end_when_the_member_is_cut_off_or_replaced() {
         assert_eq!(api.acquire(json!({ "timeout_ms": 20 })).await["error"], "timed_out");
 
         // A waiter is listed a moment before its wait begins, so the news is repeated.
-        while !waiters.iter().all(JoinHandle::is_finished) {
+        until(async || {
             match is_cut_off {
                 true => cluster.cut_off(DEFAULT),
                 false => cluster.host.shutdown().lifecycle().note_replaced(),
             }
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+            waiters.iter().all(JoinHandle::is_finished)
+        })
+        .await;
 
         for waiter in waiters {
             let answer = waiter.await.unwrap();
@@ -236,9 +243,7 @@ async fn a_lock_delay_follows_an_expiry_but_not_a_release() {
     let released = api.acquire(json!({ "kind": "token", "lock_delay_seconds": 600 })).await;
     api.on("release", &released).await;
     let expiring = api.acquire(json!({ "kind": "token", "ttl_seconds": 1, "lock_delay_seconds": 600 })).await;
-    while api.lock().await["holders"][0]["state"] != "expired" {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    until(async || api.lock().await["holders"][0]["state"] == "expired").await;
     assert!(!guarded_write(&api.store, &expiring).await);
     assert_eq!(api.acquire(json!({ "kind": "token" })).await["error"], "busy");
     let delay_lease = api.lock().await["holders"][0]["lease"].take();
@@ -460,10 +465,17 @@ impl Api {
     }
 
     async fn until_waiting(&self, count: usize) {
-        while self.lock().await["waiters"].as_array().map(Vec::len) != Some(count) {
+        until(async || self.lock().await["waiters"].as_array().map(Vec::len) == Some(count)).await;
+    }
+}
+
+async fn until(holds: impl AsyncFn() -> bool) {
+    let poll = async {
+        while !holds().await {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-    }
+    };
+    tokio::time::timeout(Duration::from_secs(60), poll).await.expect("the condition comes to hold");
 }
 
 /// A plain etcd transaction on the grant's key.
