@@ -4,7 +4,7 @@ mod common;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use common::{TestCluster, WAIT_MAX, get, get_local, put, put_until_done, until};
 use consensus_dispatch::ProtocolName;
@@ -77,7 +77,9 @@ async fn the_founder_of_a_grown_cluster_rebuilds_from_those_who_joined() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_read_meets_damage_hands_over_and_rebuilds() {
     let mut cluster = damaged_unnoticed(3).await;
+    let started = Instant::now();
     while cluster.leader().await != 0 {
+        assert!(started.elapsed() < WAIT_MAX, "the damaged member never became the leader");
         let leader = cluster.handle(cluster.leader().await);
         leader.transfer_leadership(Some(cluster.id(0)), WAIT_MAX).await.ok();
     }

@@ -11,9 +11,12 @@ const USED: &str = "althing_prefix_bytes{prefix=\"/a/\"}";
 
 /// The count follows a moment after the change.
 async fn until_used(server: &TestServer, bytes: i64) {
-    while server.metric(USED).await != bytes {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
+    within(async {
+        while server.metric(USED).await != bytes {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    })
+    .await;
 }
 
 #[tokio::test]

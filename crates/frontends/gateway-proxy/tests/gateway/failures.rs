@@ -10,7 +10,9 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
-use crate::harness::{Backend, Fixture, dead_port, header, listen, read_head, reply, send, until};
+use crate::harness::{
+    Backend, Fixture, dead_port, header, listen, read_head, reply, send, until, until_async,
+};
 
 #[tokio::test]
 async fn a_dead_backend_fails_no_request_and_is_ejected() {
@@ -115,9 +117,7 @@ async fn the_breaker_opens_probes_and_closes() {
     fixture.route(json!({ "breaker_after": 1, "breaker_for": "50ms" })).await;
     assert_eq!((fixture.get("/").await.status().as_u16(), fixture.metric("breaker_state")), (500, 2));
     status.store(200, Ordering::Relaxed);
-    while fixture.get("/").await.status() != 200 {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    until_async(async || fixture.get("/").await.status() == 200).await;
     assert_eq!((backend.count(), fixture.metric("breaker_state")), (5, 0));
 }
 
@@ -144,9 +144,7 @@ async fn a_request_outlives_its_backends_deregistration_its_route_and_a_drain() 
     assert!(fixture.get("/").await.body().contains("no_backend"));
     fixture.route(json!({ "service": "other" })).await;
     let stopping = tokio::spawn(fixture.gateway.stop(Duration::from_secs(60)));
-    while TcpStream::connect(address).await.is_ok() {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    until_async(async || TcpStream::connect(address).await.is_err()).await;
     assert!(!stopping.is_finished());
     release.notify_one();
     assert_eq!(request.await.unwrap().body(), "slow");

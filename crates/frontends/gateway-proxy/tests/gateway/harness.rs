@@ -203,8 +203,12 @@ pub fn metric(gateway: &Gateway, prefix: &str) -> u64 {
 }
 
 pub async fn until(mut holds: impl FnMut() -> bool) {
+    until_async(async || holds()).await;
+}
+
+pub async fn until_async(mut holds: impl AsyncFnMut() -> bool) {
     let poll = async {
-        while !holds() {
+        while !holds().await {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
