@@ -38,6 +38,8 @@ pub enum Planted {
     NeverRenews,
     /// An idle cluster's moments are stored only by overwriting the index file.
     NeedsToOverwrite,
+    /// A new writer names no gap for stored cuts that were lost with the newest segment.
+    IgnoresLostCuts,
 }
 
 /// The bug that is planted. In a release build there is none, and this takes no space.

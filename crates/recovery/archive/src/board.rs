@@ -145,6 +145,12 @@ impl Board {
         lock(&self.state).progress.is_some()
     }
 
+    /// The id of the last cut that this member knows to have been stored.
+    pub(crate) fn stored_id(&self) -> Option<i64> {
+        let state = lock(&self.state);
+        state.progress.as_ref().map(|_| state.stored_id)
+    }
+
     /// When this member heard of the newest cut that can be restored.
     pub(crate) fn stored_at(&self) -> Option<Instant> {
         lock(&self.state).stored_at

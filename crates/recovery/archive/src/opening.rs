@@ -83,8 +83,9 @@ impl Archive {
         let fork = keyspaces.last_fork()?;
         let mut index = (*head.index).clone();
         index.fork = fork.as_ref().map(serde_json::to_value).transpose()?;
-        let writer =
+        let mut writer =
             Writer::new(self.now(), writer, index, opening.wall_ms(), settings, timeline.current_key());
+        writer.set_reported_cut(self.board.stored_id());
         Ok(Opened { timeline, home, writer, settings, fork, confirmed_at })
     }
 

@@ -83,6 +83,8 @@ pub(super) struct Recorder {
     pub(super) has_new_files: bool,
     /// `None` makes the next cut be stored even if nothing has changed.
     pub(super) last_cut: Option<StoredCut>,
+    /// The id of the last cut that an earlier writer has reported as stored, if the cluster remembers it.
+    pub(super) reported_id: Option<i64>,
     draft: Segment,
     /// [`Cut::began`] of the last cut.
     last_began: Option<Time>,
@@ -98,6 +100,7 @@ impl Recorder {
             is_urgent: false,
             has_new_files: false,
             last_cut: None,
+            reported_id: None,
             draft: Segment::default(),
             last_began: None,
             retention_ms,
@@ -286,7 +289,7 @@ impl Recorder {
         (positions, lacking)
     }
 
-    /// Records a gap if the wall clock has skipped time since the last cut, and an era if its offset has changed.
+    /// Records a gap if time was skipped or stored cuts were lost since the last cut, and an era if the clock's offset has changed.
     fn track_clock(&mut self, Stamp { time_ms, offset_ms }: Stamp, cut: &Cut, has_grown: bool) {
         let elapsed = cut.began.zip(std::mem::replace(&mut self.last_began, cut.began));
         let index = &mut self.index;
@@ -298,10 +301,12 @@ impl Recorder {
         let is_step =
             elapsed.is_some_and(|(now, last)| skipped_ms > millis(now.since(last)) + 5 * TOLERANCE_MS);
         let is_new_era = offset_ms != index.offset_at(index.end_ms);
+        let has_lost_cuts = self.reported_id > Some(index.last_cut_id.unwrap_or(index.end_ms));
+        planted!(IgnoresLostCuts in self.bugs => let has_lost_cuts = false);
         if is_step || skipped_ms > SILENCE_MAX_MS || is_new_era && skipped_ms > 0 {
             let reason = if is_step { CLOCK_STEP } else { NO_CUT }.to_owned();
             index.gaps.push(Gap { keyspace: None, from_ms: index.end_ms, to_ms: Some(time_ms), reason });
-        } else if has_grown && skipped_ms > PAUSE_MAX_MS {
+        } else if has_grown && (skipped_ms > PAUSE_MAX_MS || has_lost_cuts) {
             add_pause(&mut index.gaps, index.end_ms, time_ms);
         }
         if is_new_era {
@@ -415,6 +420,19 @@ mod tests {
         recording.write_at(19_000);
         let is_in_gap = |wall_ms| recording.index().readings(wall_ms)[0].gap.is_some();
         assert_eq!([5000, 10_000, 15_000, 19_000].map(is_in_gap), [false, false, true, false]);
+    }
+
+    #[test]
+    fn lost_cuts_are_a_gap_however_short_their_time() {
+        for (reported_id, is_gap) in [(None, false), (Some(0), false), (Some(1), true)] {
+            let mut recording = Recording::new();
+            recording.write_at(1000);
+            recording.recorder.reported_id = reported_id;
+            recording.write_at(2000);
+            recording.write_at(3000);
+            let is_in_gap = |wall_ms| recording.index().readings(wall_ms)[0].gap.is_some();
+            assert_eq!([1500, 2500].map(is_in_gap), [is_gap, false], "{reported_id:?}");
+        }
     }
 
     #[test]

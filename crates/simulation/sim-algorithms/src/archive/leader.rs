@@ -27,9 +27,10 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct Leader {
     pub term: u64,
     pub is_unmounted: bool,
-    /// The cuts that are not stored yet. This and the next two fields outlive a change of leader, but not a restart.
+    /// The cuts that are not stored yet. This and the next three fields outlive a change of leader, but not a restart.
     cuts: Vec<Cut>,
     last_cut_id: i64,
+    stored_id: Option<i64>,
     has_met_writer: bool,
     stage: Stage,
     /// Why the last writer has stopped.
@@ -74,11 +75,12 @@ impl Leader {
 impl Archive {
     /// Gives a cluster a new leader. The requests of the last one may still arrive.
     pub(super) fn elect(&mut self, env: &mut Env, node: NodeId) {
-        let Leader { mut cuts, last_cut_id, has_met_writer, .. } =
+        let Leader { mut cuts, last_cut_id, stored_id, has_met_writer, .. } =
             self.leaders.remove(&node).unwrap_or_default();
         cuts.iter_mut().for_each(|cut| cut.began = None);
         let term = self.next_serial();
-        self.leaders.insert(node, Leader { term, cuts, last_cut_id, has_met_writer, ..Leader::default() });
+        self.leaders
+            .insert(node, Leader { term, cuts, last_cut_id, stored_id, has_met_writer, ..Leader::default() });
         let delay = millis_between(&mut self.rng, 1, 500);
         self.set_timer(env, node, delay, LeaderTimer::Cut);
         self.set_timer(env, node, delay, LeaderTimer::Open);
@@ -241,6 +243,7 @@ impl Archive {
         let mut writer =
             Writer::new(env.now_at(node), id, index.clone(), opening.wall_ms(), self.settings, None);
         writer.describe_cluster(vec![cluster.disk.clone()], "raft".to_owned());
+        writer.set_reported_cut(leader.stored_id);
         leader.cuts.iter().for_each(|cut| writer.handle_cut(cut.clone()));
         leader.last_cut_id = leader.last_cut_id.max(index.last_cut_id.unwrap_or(0));
         leader.stop = None;
@@ -301,12 +304,14 @@ impl Archive {
             Output::Stop(stop) => {
                 let term = self.next_serial();
                 let leader = self.leader_at(node);
-                let Leader { cuts, last_cut_id, has_met_writer, is_unmounted, .. } = std::mem::take(leader);
+                let Leader { cuts, last_cut_id, stored_id, has_met_writer, is_unmounted, .. } =
+                    std::mem::take(leader);
                 *leader = Leader {
                     term,
                     is_unmounted,
                     cuts,
                     last_cut_id,
+                    stored_id,
                     has_met_writer,
                     stop: Some(stop),
                     ..Leader::default()
@@ -321,6 +326,7 @@ impl Archive {
     fn on_stored(&mut self, node: NodeId, index: &Arc<Index>) {
         let leader = self.leader_at(node);
         leader.has_met_writer = true;
+        leader.stored_id = index.last_cut_id.or(leader.stored_id);
         leader.cuts.retain(|cut| Some(cut.id) > index.last_cut_id);
         self.oracle.note_stored(&self.clusters[&node], index);
     }

@@ -36,6 +36,7 @@ fn the_checks_catch_their_planted_bugs() {
         (Bug::BacksOffTooLong, "BacklogDrains", 0),
         (Bug::NeverRenews, "NeedsNoOldFile", 0),
         (Bug::NeedsToOverwrite, "NeedsNoOverwrite", 1),
+        (Bug::IgnoresLostCuts, "RestoreIsOwnHistory", 1_798_946_871_500_839),
     ] {
         let options = Options { planted: Some(Planted::Archive(bug)), ..Options::new(Archive) };
         assert_eq!(failed_check(&options, seed), Some(check), "{bug:?}");
@@ -61,6 +62,8 @@ fn seeds_that_found_faults_hold() {
         (1_798_804_359_398_920, "the clock is set back before the first cut"),
         (1_798_814_525_045_881, "a shard is repaired while the archive has no entry after its base"),
         (1_798_814_525_052_038, "late uploads bring back a timeline that was given up as lost"),
+        (1_798_946_871_500_839, "the newest segment is lost, and then the leader changes"),
+        (1_798_946_871_503_395, "the newest segment is lost, and then the leader changes"),
     ] {
         assert_eq!(failed_check(&Options::new(Archive), seed), None, "{situation}");
     }
