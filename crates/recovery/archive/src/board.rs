@@ -52,6 +52,8 @@ struct State {
     stored_id: i64,
     /// When this member heard of that cut.
     stored_at: Option<Instant>,
+    /// The highest `stored_id` so far. That id goes back when a notice comes late, or when the newest segment is lost.
+    stored_id_max: i64,
     /// Newest first.
     deletions: VecDeque<Deletion>,
     /// By keyspace, who waits for its last writes to be stored.
@@ -145,10 +147,9 @@ impl Board {
         lock(&self.state).progress.is_some()
     }
 
-    /// The id of the last cut that this member knows to have been stored.
-    pub(crate) fn stored_id(&self) -> Option<i64> {
-        let state = lock(&self.state);
-        state.progress.as_ref().map(|_| state.stored_id)
+    /// The highest id of a cut that this member knows to have been stored, or 0.
+    pub(crate) fn stored_id_max(&self) -> i64 {
+        lock(&self.state).stored_id_max
     }
 
     /// When this member heard of the newest cut that can be restored.
@@ -251,6 +252,7 @@ impl State {
             let by_wall_clock = now.checked_sub(age).filter(|_| is_later);
             self.stored_at = stored.map(|heard| heard.at).or(by_wall_clock).max(self.stored_at);
             self.stored_id = stored_id;
+            self.stored_id_max = self.stored_id_max.max(stored_id);
             self.cuts.retain(|heard| heard.cut.time_ms > stored_id);
         }
         self.last_id = self.last_id.max(stored_id);
@@ -358,5 +360,6 @@ mod tests {
         assert_eq!(stored(1000, None), (None, 3), "a timeline without a moment has stored nothing");
         assert_eq!(stored(7_202_000, Some(0)), (Some(at(2)), 1));
         assert_eq!(stored(1000, Some(0)), (Some(at(2)), 1), "a notice that comes late");
+        assert_eq!(state.stored_id_max, 7_202_000);
     }
 }

@@ -85,7 +85,7 @@ impl Archive {
         index.fork = fork.as_ref().map(serde_json::to_value).transpose()?;
         let mut writer =
             Writer::new(self.now(), writer, index, opening.wall_ms(), settings, timeline.current_key());
-        writer.set_reported_cut(self.board.stored_id());
+        writer.set_stored_id_max(self.board.stored_id_max());
         Ok(Opened { timeline, home, writer, settings, fork, confirmed_at })
     }
 

@@ -83,8 +83,8 @@ pub(super) struct Recorder {
     pub(super) has_new_files: bool,
     /// `None` makes the next cut be stored even if nothing has changed.
     pub(super) last_cut: Option<StoredCut>,
-    /// The id of the last cut that an earlier writer has reported as stored, if the cluster remembers it.
-    pub(super) reported_id: Option<i64>,
+    /// The highest id of a cut that an earlier writer has reported as stored, or 0 if this member has heard of no such cut.
+    pub(super) stored_id_max: i64,
     draft: Segment,
     /// [`Cut::began`] of the last cut.
     last_began: Option<Time>,
@@ -100,7 +100,7 @@ impl Recorder {
             is_urgent: false,
             has_new_files: false,
             last_cut: None,
-            reported_id: None,
+            stored_id_max: 0,
             draft: Segment::default(),
             last_began: None,
             retention_ms,
@@ -301,7 +301,7 @@ impl Recorder {
         let is_step =
             elapsed.is_some_and(|(now, last)| skipped_ms > millis(now.since(last)) + 5 * TOLERANCE_MS);
         let is_new_era = offset_ms != index.offset_at(index.end_ms);
-        let has_lost_cuts = self.reported_id > Some(index.last_cut_id.unwrap_or(index.end_ms));
+        let has_lost_cuts = self.stored_id_max > index.last_cut_id.unwrap_or(index.end_ms);
         planted!(IgnoresLostCuts in self.bugs => let has_lost_cuts = false);
         if is_step || skipped_ms > SILENCE_MAX_MS || is_new_era && skipped_ms > 0 {
             let reason = if is_step { CLOCK_STEP } else { NO_CUT }.to_owned();
@@ -424,14 +424,14 @@ mod tests {
 
     #[test]
     fn lost_cuts_are_a_gap_however_short_their_time() {
-        for (reported_id, is_gap) in [(None, false), (Some(0), false), (Some(1), true)] {
+        for (stored_id_max, is_gap) in [(0, false), (1, true)] {
             let mut recording = Recording::new();
             recording.write_at(1000);
-            recording.recorder.reported_id = reported_id;
+            recording.recorder.stored_id_max = stored_id_max;
             recording.write_at(2000);
             recording.write_at(3000);
             let is_in_gap = |wall_ms| recording.index().readings(wall_ms)[0].gap.is_some();
-            assert_eq!([1500, 2500].map(is_in_gap), [is_gap, false], "{reported_id:?}");
+            assert_eq!([1500, 2500].map(is_in_gap), [is_gap, false], "{stored_id_max}");
         }
     }
 

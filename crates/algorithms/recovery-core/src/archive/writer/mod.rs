@@ -206,11 +206,11 @@ impl Writer {
         self.recorder.index.consensus = consensus;
     }
 
-    /// Takes the id of the last cut that an earlier writer has reported as stored. Call it before the first cut.
+    /// Takes the highest id of a cut that an earlier writer has reported as stored. Call it before the first cut.
     ///
     /// Members keep no cut up to that id. If the timeline ends earlier, a file has been lost, and the time of those cuts becomes a gap.
-    pub fn set_reported_cut(&mut self, id: Option<i64>) {
-        self.recorder.reported_id = id;
+    pub fn set_stored_id_max(&mut self, id: i64) {
+        self.recorder.stored_id_max = id;
     }
 
     /// Does all that the inputs so far and the time allow. Call it again by [`Writer::next_timeout`], and after each input.
