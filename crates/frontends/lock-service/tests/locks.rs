@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use etcd_machine::{CompareResult, CompareTarget, TxnRequest};
 use http::{Method, Request, StatusCode};
 use lock_service::{Locks, PATH};
 use serde_json::{Value, json};
-use service_kit::testing::{OTHER, TestCluster, call};
+use service_kit::testing::{OTHER, TestCluster, call, until};
 use service_kit::{DEFAULT, Store, ops};
 use serving::http::full_body;
 use tokio::task::JoinHandle;
@@ -142,7 +141,8 @@ async fn a_waiter_that_times_out_or_disconnects_leaves_unless_it_can_retry() {
     api.until_waiting(2).await;
     let queue = api.lock().await["waiters"].take();
 
-    // A waiter is listed before its join has returned, and loses its place if it disconnects in between. These later writes return later.
+    // A waiter is listed before its join has returned, and loses its place if it disconnects in between.
+    // This acquire is later in the log, so both joins have returned once it is answered.
     assert_eq!(api.acquire(json!({ "timeout_ms": 20 })).await["error"], "timed_out");
     let fences = |waiters: &Value| -> Vec<Value> {
         waiters.as_array().unwrap().iter().map(|waiter| waiter["fence"].clone()).collect()
@@ -467,15 +467,6 @@ impl Api {
     async fn until_waiting(&self, count: usize) {
         until(async || self.lock().await["waiters"].as_array().map(Vec::len) == Some(count)).await;
     }
-}
-
-async fn until(holds: impl AsyncFn() -> bool) {
-    let poll = async {
-        while !holds().await {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), poll).await.expect("the condition comes to hold");
 }
 
 /// A plain etcd transaction on the grant's key.

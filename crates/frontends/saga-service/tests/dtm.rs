@@ -487,13 +487,8 @@ impl Test {
     }
 
     async fn until(&self, gid: &str, status: &str) {
-        let poll = async {
-            while self.get(&format!("query?gid={gid}")).await["transaction"]["status"] != status {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        };
-        let reached = tokio::time::timeout(Duration::from_secs(120), poll).await;
-        assert!(reached.is_ok(), "{gid} never reached the status {status}");
+        let path = format!("query?gid={gid}");
+        service_kit::testing::until(async || self.get(&path).await["transaction"]["status"] == status).await;
     }
 
     /// The calls since the last look.

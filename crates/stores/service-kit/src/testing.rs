@@ -192,3 +192,16 @@ fn new_host(nodes: &BTreeMap<&'static str, Node>, tasks: &Tasks) -> Host {
     };
     Host::new(nodes[DEFAULT].handle(), Arc::new(handles), settings)
 }
+
+/// Polls until a condition holds.
+///
+/// # Panics
+/// If it does not hold within a minute.
+pub async fn until(mut holds: impl AsyncFnMut() -> bool) {
+    let waiting = async {
+        while !holds().await {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), waiting).await.expect("the condition comes to hold");
+}

@@ -10,6 +10,7 @@ use http::{Method, Request, StatusCode};
 use serde_json::{Value, json};
 use service_kit::outbox::{Call, CallError, Destination, Message, Outlet, Payload, Queued, Topics};
 use service_kit::testing::TestCluster;
+pub use service_kit::testing::until;
 use service_kit::topics::{Subscriber, Topic};
 use service_kit::{ApiError, Identity, Route, RouteTable, json};
 use serving::http::{Body, full_body};
@@ -261,13 +262,4 @@ pub fn transaction(protocol: &str, services: &[&str]) -> Value {
 
 pub fn calls(services: &[&str]) -> Value {
     json!({ "operations": services.iter().map(|name| json!({ "resource": name, "payload": name })).collect::<Value>() })
-}
-
-pub async fn until(mut holds: impl AsyncFnMut() -> bool) {
-    let waiting = async {
-        while !holds().await {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), waiting).await.expect("the condition comes to hold");
 }
