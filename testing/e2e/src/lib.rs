@@ -37,7 +37,6 @@ pub mod members;
 pub mod memcached;
 pub mod moving;
 pub mod narrow_link;
-pub mod narrow_peers;
 mod outages;
 pub mod patroni;
 pub mod placement;

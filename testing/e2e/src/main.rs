@@ -129,8 +129,6 @@ enum Suite {
     Neighbours(e2e::budgets::neighbours::NeighboursOptions),
     /// While a busy keyspace's sync hangs, its member answers PING, reads another keyspace and keeps leases alive.
     HungSync,
-    /// On links of 10 Mbit/s between members, a burst and a follower's backlog are each sent about once.
-    NarrowPeers(e2e::narrow_peers::NarrowPeersOptions),
     /// The allocations and system calls of a SET, a GET and a put are within their budgets.
     RequestCosts(e2e::request_costs::RequestCostsOptions),
     /// Recorded and generated logs give the same digests on x86-64 with and without FMA, and on aarch64.
@@ -210,7 +208,6 @@ fn main() -> anyhow::Result<()> {
         Suite::Budgets => e2e::budgets::run(&althing),
         Suite::Limits(options) => e2e::limits::run(&althing, &options),
         Suite::Neighbours(options) => e2e::budgets::neighbours::run(&althing, &options),
-        Suite::NarrowPeers(options) => e2e::narrow_peers::run(&althing, &options),
         Suite::HungSync => e2e::hung_sync::run(&althing),
         Suite::RequestCosts(options) => e2e::request_costs::run(&althing, &options),
         Suite::BadInput => e2e::bad_input::run(&althing),

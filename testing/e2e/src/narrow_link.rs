@@ -42,12 +42,7 @@ impl NarrowLink {
 
     /// Opens a port that leads over this link to `target`, which is `HOST:PORT`.
     pub fn forward(&self, target: &str) -> anyhow::Result<SocketAddr> {
-        self.forward_from((Ipv4Addr::LOCALHOST, 0).into(), target)
-    }
-
-    /// The same at a given address.
-    pub fn forward_from(&self, address: SocketAddr, target: &str) -> anyhow::Result<SocketAddr> {
-        let listener = TcpListener::bind(address)?;
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         listener.set_nonblocking(true)?;
         set_socket_recv_buffer_size(&listener, BUFFER_BYTES)?;
         let address = listener.local_addr()?;

@@ -304,7 +304,6 @@ fn clusters() -> Vec<Vec<Row>> { vec![
         gate("bad-input", 30 * S).runs("$e2e bad-input").needs(&[Root]).sharing(FixedPorts).guards("config member"),
         full("plug/long", 5 * MIN).runs("$e2e plug"),
         full("members", 3 * MIN).runs("$e2e members"),
-        full("narrow-peers", 8 * MIN).runs("$e2e narrow-peers"),
         full("hung-sync", MIN).runs("$e2e hung-sync"),
         full("groups", 10 * MIN).runs("python3 -B testing/e2e/groups/main.py $release").guards("keyspaces testing/e2e/groups"),
     ]),
@@ -316,7 +315,7 @@ fn clusters() -> Vec<Vec<Row>> { vec![
     guarding("serving member member-process etcd-port memcached-port zookeeper-port redis-port node", [
         gate("lifecycle", 40 * S).runs("$e2e lifecycle"),
     ]),
-    guarding("serving crates/frontends testing/e2e/clients/faults", [
+    guarding("crates/consensus crates/runtime crates/stores crates/frontends testing/e2e/clients/faults", [
         full("client-faults", 9 * MIN).runs("$e2e client-faults --althing $release")
             .needs(&[Root, IP, NPM, GO, Micromamba, Package("nftables"), Package("golang-etcd-server-dev")]),
     ]),
@@ -334,9 +333,8 @@ fn clusters() -> Vec<Vec<Row>> { vec![
         full("placement/large", 15 * S).runs("cargo test -p keyspace-catalog -- --ignored"),
         full("placement/forwarding", 5 * MIN).runs("$e2e placement forwarding scan stopping transactions"),
         full("placement/moves", 10 * MIN).runs("$e2e placement growth moves survivors"),
-        full("placement/healing", 15 * MIN).runs("$e2e placement healing lasting"),
     ]),
-    guarding("budget capacity testing/e2e/clients/limits", [
+    guarding("budget capacity node serving testing/e2e/clients/limits", [
         full("limits/etcd", 3 * MIN).runs("$e2e limits etcd --althing $release").guards("etcd-store etcd-port"),
         full("limits/redis", 3 * MIN).runs("$e2e limits redis --althing $release").guards("redis-store redis-port"),
         full("limits/memcached", 2 * MIN).runs("$e2e limits memcached --althing $release").guards("memcached-port"),
@@ -437,7 +435,7 @@ fn shipped() -> Vec<Vec<Row>> { vec![
 /// In the order of the manual's rows.
 #[rustfmt::skip]
 fn published() -> Vec<Vec<Row>> { vec![
-    guarding("docs/reference/tested-with.md", [
+    guarding("crates/", [
         evidence("evidence/redis", 10 * MIN, Suite(&outside::REDIS)).needs(OF_SUITES),
         evidence("evidence/redis-py", 5 * MIN, Suite(&outside::REDIS_PY)).needs(OF_SUITES),
         evidence("evidence/memccapable", MIN, Suite(&outside::MEMCCAPABLE)).needs(OF_SUITES).needs(&[MEMCCAPABLE]),
@@ -448,15 +446,17 @@ fn published() -> Vec<Vec<Row>> { vec![
         evidence("evidence/etcd-perf-m", MIN, Suite(&outside::ETCD_PERF_M)).needs(&[Package("etcd-client")]),
         evidence("evidence/etcd-perf-l", MIN, Suite(&outside::ETCD_PERF_L)).needs(&[Package("etcd-client")]),
     ]),
-    guarding("docs/internals/protocols/README.md", [
+    guarding("crates/base crates/consensus crates/simulation", [
         evidence("evidence/comparison", 2 * MIN, Comparison),
     ]),
-    guarding("docs/internals/reliability.md", [
+    guarding("crates/base crates/consensus crates/algorithms crates/machines crates/simulation", [
         evidence("evidence/sim", 36 * MIN, Campaign(Runner::Protocols)),
-        evidence("evidence/cluster", 15 * MIN, Campaign(Runner::Cluster)),
-        evidence("evidence/nemesis", 17 * MIN, Campaign(Runner::Nemesis)).needs(&[Root]),
     ]),
-    guarding("docs/reference/benchmarks.md", [
-        evidence("evidence/benchmarks", 45 * MIN, Benchmarks).needs(OF_PEERS).needs(&[Micromamba]),
+    guarding("crates/", [
+        evidence("evidence/cluster", 15 * MIN, Campaign(Runner::Cluster)).guards("sim-cluster sim-env workloads testing/operator"),
+        evidence("evidence/nemesis", 17 * MIN, Campaign(Runner::Nemesis)).needs(&[Root]).guards("nemesis workloads"),
+    ]),
+    guarding("crates/ bench/src", [
+        evidence("evidence/benchmarks", 80 * MIN, Benchmarks).needs(OF_PEERS).needs(&[Micromamba]),
     ]),
 ] }

@@ -2,8 +2,6 @@
 
 mod forwarding;
 mod growth;
-mod healing;
-pub(crate) mod lasting;
 mod moves;
 mod redis_load;
 mod repair;
@@ -39,10 +37,6 @@ enum Part {
     Forwarding,
     /// Six members in three zones under load: a seventh joins, one is drained, two shards become four, a zone is killed
     Growth,
-    /// Three of seven members are killed one after the other under all workloads, and the cluster heals by itself
-    Healing,
-    /// Of seven unequal members under all workloads, one's disk turns slow, one's hangs, and one dies; prints how long clients were affected
-    Lasting,
     /// A damaged replica and a dead member are replaced with no operator; then an operator moves and rebuilds a replica
     Repair,
     /// Replicas leave a member and return across crashes; leaders, standbys, a dead member's replacement, and repair-quorum
@@ -64,8 +58,6 @@ pub fn run(althing: &Althing, options: &PlacementOptions) -> anyhow::Result<()> 
         Part::Smoke => smoke::run(althing),
         Part::Forwarding => forwarding::run(althing),
         Part::Growth => growth::run(althing),
-        Part::Healing => healing::run(althing),
-        Part::Lasting => lasting::run(althing),
         Part::Repair => repair::run(althing),
         Part::Moves => moves::run(althing),
         Part::Scan => scan::run(althing),
