@@ -19,8 +19,7 @@ use crate::players::{Kv, Player, Redis, Znodes, apply};
 use crate::scenarios::{self, Scenario};
 
 /// The commands that no release has. Each must be behind a `Feature`. Empty this when a release is recorded.
-const UNRELEASED: &[&str] =
-    &["etcd_machine::Command::LeasedTxn(_)", "etcd_machine::Command::Branch(BranchCommand::Commit(_))"];
+const UNRELEASED: &[&str] = &[];
 
 /// The applier's own command, which a repair gives to the machines that have counters.
 const FORK: &str = "fork";
