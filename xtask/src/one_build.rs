@@ -13,8 +13,9 @@ use crate::command::{cargo_program, output};
 
 const HACK: &str = "workspace-hack";
 
-/// Packages that are built only by name and with features of their own, and so do not depend on [`HACK`].
-const APART: [&str; 2] = ["proto-codegen", "stock-client"];
+/// Packages that do not depend on [`HACK`]. Two are built only by name and with features of their own. The macro uses no library, and
+/// would have all of them compiled again for the compiler.
+const APART: [&str; 3] = ["proto-codegen", "stock-client", "sim-test-macro"];
 
 /// A feature with one of these words in its name is for tests.
 const TEST_WORDS: [&str; 6] = ["test", "tests", "testing", "mock", "fuzzing", "arbitrary"];

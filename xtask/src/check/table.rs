@@ -139,7 +139,7 @@ fn sources() -> Vec<Vec<Row>> { vec![
         gate("table/suites", S).calls(audit::suites).on(Development).guards("e2e xtask"),
         full("proto-codegen", MIN).runs("cargo test -p proto-codegen --features generate").sharing(Background)
             .guards("etcd-proto proto-codegen"),
-        full("portable", 10 * MIN).runs("cargo test -p node --features os/portable --test failures --test rebuild").guards("os disk"),
+        full("portable", 10 * MIN).runs("cargo test -p node --features os/portable --test node -- failures:: rebuild::").guards("os disk"),
         full("fuzz", 11 * MIN).runs("cargo test -p fuzz -- --ignored").calls(fuzz::briefly).needs(&[CXX])
             .guards("fuzz crates/base crates/consensus crates/wire"),
     ],

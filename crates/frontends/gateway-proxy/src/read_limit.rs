@@ -68,7 +68,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn only_as_many_connections_read_much_at_once_as_the_pool_holds() {
         let (pool, mut connections) = (Pool::new(LARGE_BUFFER_BYTES), Vec::new());
         for expected in [100_000, SMALL_READ_BYTES_MAX] {

@@ -241,7 +241,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn bytes_that_met_a_full_buffer_leave_without_another_call() {
         let (mut near, mut far) = pair().await;
         let sent = fill(&mut near).await;
@@ -250,7 +250,7 @@ mod tests {
         assert!(received == sent);
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn neither_a_large_write_nor_the_end_overtakes_deferred_bytes() {
         let ((mut near, mut far), mut received) = (pair().await, Vec::new());
         let mut sent = fill(&mut near).await;
@@ -265,7 +265,7 @@ mod tests {
         assert!(received == sent);
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_peer_that_does_not_read_cannot_keep_a_dropped_socket_open() {
         let (mut near, _far) = pair().await;
         fill(&mut near).await;

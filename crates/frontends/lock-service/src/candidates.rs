@@ -110,7 +110,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn history_names_the_locks_that_a_scan_finds() {
         const SLOW_SCAN: Duration = Duration::from_secs(3600);
         let cluster = TestCluster::start().await;

@@ -12,7 +12,7 @@ use service_kit::{DEFAULT, Store, ops};
 use serving::http::full_body;
 use tokio::task::JoinHandle;
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_token_has_one_holder_and_only_that_one_gives_it_back() {
     let (_cluster, api) = start().await;
     let racers: Vec<_> = (0..8).map(|_| api.spawn(json!({ "kind": "token" }))).collect();
@@ -29,7 +29,7 @@ async fn a_token_has_one_holder_and_only_that_one_gives_it_back() {
     assert!(api.acquire(json!({ "kind": "token" })).await["fence"].as_i64() > first["fence"].as_i64());
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_ticket_is_told_each_place_until_it_holds_the_lock() {
     let (_cluster, api) = start().await;
     let mut tickets = Vec::new();
@@ -47,7 +47,7 @@ async fn a_ticket_is_told_each_place_until_it_holds_the_lock() {
     assert_eq!(api.on("renew", &tickets[3]).await["state"], "held");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_writer_waits_for_readers_and_later_readers_wait_for_it() {
     let (_cluster, api) = start().await;
     let readers =
@@ -62,7 +62,7 @@ async fn a_writer_waits_for_readers_and_later_readers_wait_for_it() {
     assert_eq!(writer.await.unwrap()["state"], "held");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_semaphore_never_has_more_holders_than_permits() {
     let (_cluster, api) = start().await;
     let semaphore = json!({ "kind": "semaphore", "permits": 3 });
@@ -95,7 +95,7 @@ async fn a_semaphore_never_has_more_holders_than_permits() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_busy_semaphore_takes_its_new_size_once_the_old_holders_have_left() {
     let (_cluster, api) = start().await;
     let of = |permits: u32| json!({ "kind": "semaphore", "permits": permits, "wait": false });
@@ -110,7 +110,7 @@ async fn a_busy_semaphore_takes_its_new_size_once_the_old_holders_have_left() {
     assert_eq!(api.acquire(of(1)).await["error"], "conflict");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn fences_pass_those_of_an_earlier_keyspace() {
     let (_cluster, api) = start().await;
     api.store.handle().set_fence_floor(5000);
@@ -118,7 +118,7 @@ async fn fences_pass_those_of_an_earlier_keyspace() {
     assert_eq!(api.acquire(json!({ "name": "other" })).await["fence"], 5002);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_retry_finds_its_place_and_a_re_entry_counts() {
     let (_cluster, api) = start().await;
     let request = json!({ "request_id": "first" });
@@ -133,7 +133,7 @@ async fn a_retry_finds_its_place_and_a_re_entry_counts() {
     assert_eq!(api.on("release", &grant).await["count"], 0);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_waiter_that_times_out_or_disconnects_leaves_unless_it_can_retry() {
     let (_cluster, api) = start().await;
     let holder = api.acquire(json!({})).await;
@@ -156,7 +156,7 @@ async fn a_waiter_that_times_out_or_disconnects_leaves_unless_it_can_retry() {
     assert_eq!(api.acquire(json!({ "request_id": "r" })).await["fence"], kept["fence"]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_stop_keeps_the_place_of_a_waiter_that_can_retry_and_withdraws_any_other() {
     let (mut cluster, api) = start().await;
     let holder = api.acquire(json!({})).await;
@@ -176,7 +176,7 @@ async fn a_stop_keeps_the_place_of_a_waiter_that_can_retry_and_withdraws_any_oth
     assert_eq!(poll["state"], "held", "a grant is delivered during the stop");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn waits_end_when_the_member_is_cut_off_or_replaced() {
     for (is_cut_off, message) in [(true, "cut off"), (false, "another cluster")] {
         let (cluster, api) = start().await;
@@ -209,7 +209,7 @@ async fn waits_end_when_the_member_is_cut_off_or_replaced() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_attempt_that_times_out_does_not_withdraw_its_retry() {
     let (_cluster, api) = start().await;
     api.acquire(json!({})).await;
@@ -220,7 +220,7 @@ async fn an_attempt_that_times_out_does_not_withdraw_its_retry() {
     assert_eq!(api.on("renew", &retry).await["place"], 1);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_waiter_that_closes_a_cycle_is_refused() {
     let (_cluster, api) = start().await;
     let (a, b) = (api.acquire(json!({})).await, api.acquire(json!({ "name": "b" })).await);
@@ -237,7 +237,7 @@ async fn the_waiter_that_closes_a_cycle_is_refused() {
     assert_eq!(older.await.unwrap()["state"], "held");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_lock_delay_follows_an_expiry_but_not_a_release() {
     let (_cluster, api) = start().await;
     let released = api.acquire(json!({ "kind": "token", "lock_delay_seconds": 600 })).await;
@@ -254,7 +254,7 @@ async fn a_lock_delay_follows_an_expiry_but_not_a_release() {
     assert_eq!(api.acquire(json!({})).await["state"], "held", "the delay ends by itself");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_broken_lock_guards_nothing_and_passes_on() {
     let (_cluster, api) = start().await;
     let holder = api.acquire(json!({ "label": "backup" })).await;
@@ -270,7 +270,7 @@ async fn a_broken_lock_guards_nothing_and_passes_on() {
     assert_eq!(api.post("break", json!({ "name": "data" })).await["error"], "conflict");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn locks_belong_to_a_keyspace_and_need_the_right_to_its_keys() {
     let (cluster, api) = start().await;
     let elsewhere = api.post(&format!("acquire?keyspace={OTHER}"), json!({})).await;
@@ -291,7 +291,7 @@ async fn locks_belong_to_a_keyspace_and_need_the_right_to_its_keys() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn open_work_names_the_holder_and_its_break_never_hits_the_next() {
     let (cluster, api) = start().await;
     api.acquire(json!({ "name": "secret" })).await;
@@ -320,7 +320,7 @@ async fn open_work_names_the_holder_and_its_break_never_hits_the_next() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn bad_requests_are_refused_and_write_nothing() {
     let (_cluster, api) = start().await;
     let before = api.store.revision();
@@ -343,7 +343,7 @@ async fn bad_requests_are_refused_and_write_nothing() {
     assert_eq!(api.store.revision(), before);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_leader_vouches_for_a_holder_of_any_kind_until_it_is_broken() {
     let (_cluster, api) = start().await;
     for kind in ["consensus", "token", "ticket", "read", "write"] {
@@ -358,7 +358,7 @@ async fn the_leader_vouches_for_a_holder_of_any_kind_until_it_is_broken() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_least_holding_time_starts_with_the_grant_and_outlasts_the_release() {
     let (_cluster, api) = start().await;
     let request = json!({ "min_hold_seconds": 600, "lock_delay_seconds": 600, "wait": false });
@@ -384,7 +384,7 @@ async fn a_least_holding_time_starts_with_the_grant_and_outlasts_the_release() {
 }
 
 /// Reading a key allocates, so allocations count the keys that were read.
-#[test]
+#[sim_test::test]
 fn joining_polling_leaving_and_handing_over_cost_no_more_in_a_long_queue() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let (_cluster, api) = runtime.block_on(start());

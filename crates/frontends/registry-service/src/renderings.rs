@@ -216,7 +216,7 @@ pub(crate) fn json_line(value: &impl Serialize) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_rendering_is_kept_while_it_is_used_or_recent_and_fits() {
         let renderings = Renderings::default();
         let query = |text: &str| Query { text: text.to_owned(), rights: None };

@@ -252,7 +252,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_change_that_breaks_an_invariant_is_named_and_not_stored() {
         let cluster = TestCluster::start().await;
         let records = Records(cluster.host.system().unwrap());
@@ -282,7 +282,7 @@ mod tests {
         assert_eq!([stored.status, stored.branches[0].forward.status], [Status::Succeed; 2]);
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_write_that_was_planned_before_a_fork_does_not_end_the_doubt() {
         let cluster = TestCluster::start().await;
         let records = Records(cluster.host.system().unwrap());
@@ -299,7 +299,7 @@ mod tests {
         assert!(matches!(records.update("g", Writer::Driver, &advance).await, Err(DtmError::InDoubt)));
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn only_transactions_that_finished_long_enough_ago_are_removed() {
         let cluster = TestCluster::start().await;
         let records = Records(cluster.host.system().unwrap());

@@ -16,7 +16,7 @@ use serving::http::{Body, full_body};
 use serving::prometheus::{Collector, Text};
 use serving::routes::{Access, Outcome, handler};
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_saga_that_waits_for_its_result_hears_of_success_and_of_compensation() {
     let test = Test::start().await;
     let mut saga = test.saga("a b&op=x", &["ok"]);
@@ -41,7 +41,7 @@ async fn a_saga_that_waits_for_its_result_hears_of_success_and_of_compensation()
     assert!(metrics.finish().contains("althing_dtm_calls_total{result=\"failure\"} 1\n"));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_wait_for_the_result_outlasts_the_start_of_a_stop() {
     let mut test = Test::start().await;
     let saga = test.saga("g", &["slow"]);
@@ -55,7 +55,7 @@ async fn a_wait_for_the_result_outlasts_the_start_of_a_stop() {
     assert_eq!(submit.await.unwrap().1["dtm_result"], "SUCCESS");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_wait_for_the_result_ends_at_a_member_that_is_cut_off() {
     let test = Test::start().await;
     test.cluster.cut_off(service_kit::SYSTEM);
@@ -67,7 +67,7 @@ async fn a_wait_for_the_result_ends_at_a_member_that_is_cut_off() {
     assert_eq!(answer.unwrap().1["dtm_result"], "ONGOING");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_next_leader_goes_on_without_repeating_recorded_steps() {
     let mut test = Test::start().await;
     assert_eq!(test.post("submit", &test.saga("g", &["ok", "flaky"])).await.0, 425);
@@ -84,7 +84,7 @@ async fn the_next_leader_goes_on_without_repeating_recorded_steps() {
     assert_eq!(test.operations(), ["01 action", "02 action", "02 action"]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_saga_that_was_open_at_a_fork_waits_for_a_decision_while_new_ones_run() {
     let mut test = Test::start().await;
     let old = test.saga("old", &["flaky"]);
@@ -108,7 +108,7 @@ async fn a_saga_that_was_open_at_a_fork_waits_for_a_decision_while_new_ones_run(
     test.until("old", "succeed").await;
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_fork_stops_a_saga_in_the_middle_of_a_call_and_its_row_shows_the_doubt() {
     let test = Test::start().await;
     let mut old = test.saga("old", &["slow", "ok"]);
@@ -129,7 +129,7 @@ async fn a_fork_stops_a_saga_in_the_middle_of_a_call_and_its_row_shows_the_doubt
     test.until("old", "succeed").await;
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn after_a_fork_a_gid_without_a_record_is_not_said_to_have_failed() {
     let mut test = Test::start().await;
     test.cluster.record_fork(true).await;
@@ -145,7 +145,7 @@ async fn after_a_fork_a_gid_without_a_record_is_not_said_to_have_failed() {
     assert_eq!(test.get("query?gid=lost").await["may_be_lost"], true);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn registered_branches_follow_the_decision() {
     let test = Test::start().await;
     for (trans_type, decision, op) in [
@@ -185,7 +185,7 @@ async fn registered_branches_follow_the_decision() {
     assert_eq!((&page["transactions"][0]["gid"], &page["next_position"]), (&json!("rollback"), &json!("")));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_message_fans_out_to_a_topic_after_its_check_back() {
     let test = Test::start().await;
     for path in ["ok", "ok2", "gone"] {
@@ -209,7 +209,7 @@ async fn a_message_fans_out_to_a_topic_after_its_check_back() {
     assert_eq!(test.get("queryKV?cat=topics&key=t").await["kv"], json!([]));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_message_of_cluster_version_3_is_not_taken_until_its_topic_has_a_subscriber() {
     let test = Test::start().await;
     let (outlet, destination) = (test.outlet(), Destination::Topic("t".to_owned()));
@@ -225,7 +225,7 @@ async fn a_message_of_cluster_version_3_is_not_taken_until_its_topic_has_a_subsc
     assert_eq!(test.operations().len(), 1);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_subscription_keeps_dtms_rules_until_it_is_given_others() {
     let test = Test::start().await;
     let (outlet, subscribe) = (test.outlet(), format!("subscribe?topic=t&url={}", test.url("accepted")));
@@ -249,7 +249,7 @@ async fn a_subscription_keeps_dtms_rules_until_it_is_given_others() {
     assert_eq!(test.calls(), ["01", "01-02"].map(call));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_call_to_a_subscriber_has_its_type_and_trace_and_returns_retry_after() {
     const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
     let test = Test::start().await;
@@ -270,7 +270,7 @@ async fn a_call_to_a_subscriber_has_its_type_and_trace_and_returns_retry_after()
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn unsubscribe_says_what_became_of_the_backlog() {
     let test = Test::start().await;
     let query = |login, path| format!("subscribe?topic=t&url=http://shop:{login}@{}/{path}", test.address);
@@ -289,7 +289,7 @@ async fn unsubscribe_says_what_became_of_the_backlog() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn force_stop_ends_a_transaction_without_undoing_it() {
     let test = Test::start().await;
     test.post("submit", &test.saga("g", &["flaky"])).await;
@@ -299,7 +299,7 @@ async fn force_stop_ends_a_transaction_without_undoing_it() {
     assert_eq!(test.operations(), ["01 action"]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn bad_requests_store_nothing_and_never_read_as_a_rollback() {
     let test = Test::start().await;
     for (field, value, expected) in [
@@ -320,7 +320,7 @@ async fn bad_requests_store_nothing_and_never_read_as_a_rollback() {
     assert!(test.calls().is_empty());
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn with_authentication_on_a_user_needs_the_role() {
     for (user, login, expected) in
         [("dtm", "Basic ZHRtOmR0bQ==", 200), ("ann", "Basic YW5uOmFubg==", 403), ("dtm", "", 401)]
@@ -333,7 +333,7 @@ async fn with_authentication_on_a_user_needs_the_role() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn refusals_have_dtms_form_and_come_before_not_found() {
     let test = Test::start().await;
     let message = json!({ "message": "no route for POST /api/dtmsvr/query" });
@@ -346,7 +346,7 @@ async fn refusals_have_dtms_form_and_come_before_not_found() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_call_has_its_urls_login_and_follows_a_redirect() {
     let test = Test::start().await;
     let mut saga = test.saga("g", &[]);
@@ -356,7 +356,7 @@ async fn a_call_has_its_urls_login_and_follows_a_redirect() {
     assert!(!test.get("query?gid=g").await.to_string().contains("p%40ss"));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_headers_of_a_submit_replace_those_of_the_prepare() {
     let test = Test::start().await;
     let mut message = test.saga("g", &["ok"]);

@@ -161,7 +161,7 @@ mod tests {
     use super::*;
     use crate::search::tests::part;
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn an_error_comes_back_in_its_latest_state_and_is_not_exported_again() {
         let directory = tempfile::tempdir().unwrap();
         let (mut files, before) = start(directory.path());

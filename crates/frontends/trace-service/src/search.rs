@@ -209,7 +209,7 @@ pub(crate) mod tests {
     /// Later than any recorder has started.
     const START_US: u64 = 1 << 53;
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_search_finds_the_newest_matches_however_their_spans_are_spread() {
         let mut rng = Rng::new(1);
         let members: [Recorder; 3] = Default::default();
@@ -233,7 +233,7 @@ pub(crate) mod tests {
         }
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_search_that_is_cut_short_says_how_far_it_came() {
         let member = Recorder::default();
         (1..=100).for_each(|number| member.adopt(part(number, START_US + number, number % 2)));

@@ -22,7 +22,7 @@ const GRPC: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export"
 const JSON: (&str, &str) = ("content-type", "application/json");
 const PROTOBUF: (&str, &str) = ("content-type", "application/x-protobuf");
 
-#[tokio::test]
+#[sim_test::test]
 async fn spans_sent_as_json_come_back_as_a_waterfall() {
     let (_cluster, traces) = start().await;
     let mut child = span(2, 10, 40);
@@ -75,7 +75,7 @@ async fn spans_sent_as_json_come_back_as_a_waterfall() {
     assert_eq!(get(&traces, &format!("/{}", "1".repeat(32))).await.0, StatusCode::NOT_FOUND);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn events_links_scope_and_resource_are_kept() {
     let (_cluster, traces) = start().await;
     let pair = |key: &str, value: &str| json!({ "key": key, "value": { "stringValue": value } });
@@ -103,7 +103,7 @@ async fn events_links_scope_and_resource_are_kept() {
     assert_eq!(shown["attributes"], attributes);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_short_id_finds_its_trace_unless_it_is_ambiguous() {
     let (_cluster, traces) = start().await;
     let mut other = span(2, 0, 5);
@@ -114,7 +114,7 @@ async fn a_short_id_finds_its_trace_unless_it_is_ambiguous() {
     assert_eq!(get(&traces, "/4bf92e").await.0, StatusCode::NOT_FOUND);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_bad_span_is_named_and_the_others_are_kept() {
     let (_cluster, traces) = start().await;
     let sent = post(&traces, "/v1/traces", &[JSON], export(&[span(1, 0, 5), span(2, 9, 3)])).await;
@@ -128,7 +128,7 @@ async fn a_bad_span_is_named_and_the_others_are_kept() {
     assert_eq!(get(&traces, &format!("/{TRACE}")).await.1["span_count"], 2);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn malformed_and_oversized_requests_are_refused_with_the_reason() {
     let (_cluster, traces) = start().await;
     let mut base64_id = span(1, 0, 5);
@@ -169,7 +169,7 @@ async fn malformed_and_oversized_requests_are_refused_with_the_reason() {
     assert_eq!(get(&traces, "").await.1["traces"], json!([]));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn with_authentication_on_traces_need_the_rights_of_their_key() {
     let (cluster, traces) = start().await;
     cluster.enable_authentication("ann", "/app/").await;
@@ -186,7 +186,7 @@ async fn with_authentication_on_traces_need_the_rights_of_their_key() {
 }
 
 /// What is exported is then sent to the gRPC receiver, which must find the same span in it.
-#[tokio::test]
+#[sim_test::test]
 async fn an_export_is_repeated_until_the_collector_takes_it() {
     let (cluster, collector, recorder) =
         (TestCluster::start().await, Arc::new(Collector::default()), recorder());
@@ -221,7 +221,7 @@ async fn an_export_is_repeated_until_the_collector_takes_it() {
     );
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_wrong_method_or_encoding_is_reported_before_the_login_and_a_wrong_id_after_it() {
     let (cluster, traces) = start().await;
     for bad in ["/", "/a/b"] {

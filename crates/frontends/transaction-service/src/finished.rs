@@ -255,7 +255,7 @@ mod tests {
     use crate::record::{BranchRecord, Event, State};
     use crate::xid::{Attempt, digest};
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn both_forms_are_found_listed_and_expired_and_the_last_end_counts() {
         let cluster = TestCluster::start().await;
         let store = cluster.host.system().unwrap();
@@ -280,7 +280,7 @@ mod tests {
         assert_eq!(store.list("coordinator/").await.unwrap().1, []);
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn an_unreadable_index_row_is_counted_and_kept_while_others_expire() {
         let cluster = TestCluster::start().await;
         let store = cluster.host.system().unwrap();

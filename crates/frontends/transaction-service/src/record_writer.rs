@@ -399,7 +399,7 @@ mod tests {
         fn written(&mut self) {}
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_deposed_leader_can_write_nothing() {
         let cluster = TestCluster::start().await;
         let store = cluster.host.system().unwrap();
@@ -417,7 +417,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_repeated_write_counts_once_and_cannot_undo_a_later_one() {
         let cluster = TestCluster::start().await;
         let store = cluster.host.system().unwrap();

@@ -115,7 +115,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn lone_requests_are_dispatched_at_once_until_a_round_finds_others() {
         assert_eq!(waiting_in_bursts(LONE_ROUNDS_MIN, 1).await, LONE_ROUNDS_MIN);
         assert_eq!(waiting_in_bursts(3 * ROUND_EVERY, 1).await, 3);

@@ -109,7 +109,7 @@ mod tests {
         Ok((listener, port))
     }
 
-    #[test]
+    #[sim_test::test(real)]
     fn the_ipv4_wildcard_accepts_every_family_that_the_machine_has() {
         let (_listener, port) = bind("0.0.0.0:0", false).unwrap();
         TcpStream::connect(("127.0.0.1", port)).unwrap();
@@ -117,14 +117,14 @@ mod tests {
         assert_eq!(TcpStream::connect(("::1", port)).is_ok(), has_ipv6);
     }
 
-    #[test]
+    #[sim_test::test(real)]
     fn a_name_whose_ipv4_address_is_in_use_is_refused() {
         let (_listener, port) = bind("127.0.0.1:0", false).unwrap();
         let error = bind(&format!("localhost:{port}"), false).unwrap_err();
         assert_eq!(error.source.kind(), ErrorKind::AddrInUse);
     }
 
-    #[test]
+    #[sim_test::test(real)]
     fn a_port_is_shared_only_on_request() {
         let (_listener, port) = bind("127.0.0.1:0", true).unwrap();
         let authority = format!("127.0.0.1:{port}");

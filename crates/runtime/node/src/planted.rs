@@ -51,7 +51,7 @@ mod wrong {
 #[cfg(test)]
 pub(crate) mod tests {
     #[cfg(development)]
-    const VARIABLE: &str = "ALTHING_TEST_PLANTS";
+    const VARIABLE: &str = "SIM_TEST_PLANTS";
 
     pub(crate) fn plant_if_asked() {
         #[cfg(development)]

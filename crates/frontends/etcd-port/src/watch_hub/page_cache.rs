@@ -257,7 +257,7 @@ mod tests {
         vec![WatchedRange { keys: etcd_machine::KeyRange::new(&key.into(), &range_end.into()), prev_kv }]
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn streams_that_begin_at_different_revisions_fall_into_step_and_share_what_is_read() {
         let history = History::upto(10 * STEP);
         let starts = STEP - 20..STEP;
@@ -268,12 +268,12 @@ mod tests {
     }
 
     /// As from etcd, it comes in one response.
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_short_history_is_not_cut() {
         assert_eq!(History::upto(STEP + 5).page(from(STEP - 5)).await.next, STEP + 6);
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_page_is_for_its_own_keys_and_wishes_and_until_the_next_compaction() {
         let history = History::upto(STEP);
         let places = [
@@ -290,7 +290,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn who_has_waited_for_a_turn_reads_up_to_the_present() {
         let history = History::upto(5);
         assert_eq!(history.page(from(1)).await.next, 6);
@@ -302,7 +302,7 @@ mod tests {
         assert_eq!(page.next, 10);
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn what_is_kept_is_bounded() {
         let history = History { value: vec![7; 40_000].into(), ..History::upto(STEP) };
         let mut pages = Vec::new();
@@ -313,7 +313,7 @@ mod tests {
         assert!((1..=8).contains(&kept), "{kept} pages of 4 MB");
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn one_encoding_serves_those_who_want_the_pair_before_and_those_who_do_not() {
         let page = History::upto(5).page(PageKey { ranges: watched("k", "", true), ..from(5) }).await;
         let [plain, whole] =

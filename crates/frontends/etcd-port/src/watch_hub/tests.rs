@@ -83,7 +83,7 @@ async fn waiting(queue: &Queue, output: &mut Output) -> Vec<(i64, Vec<i64>)> {
 }
 
 /// Without the check, revision 3 would be lost.
-#[tokio::test]
+#[sim_test::test]
 async fn a_gap_in_what_is_published_sends_everybody_to_history() {
     let (hub, queue, mut output) = stream();
     live(&hub, &queue, 0, everything(), 2);
@@ -95,7 +95,7 @@ async fn a_gap_in_what_is_published_sends_everybody_to_history() {
 }
 
 /// The publisher may yield between two revisions, but never within one (`WholeRevisions`).
-#[tokio::test]
+#[sim_test::test]
 async fn publishing_ends_with_the_revision_that_makes_enough_offers_and_goes_on_from_there() {
     let (hub, queue, mut output) = stream();
     live(&hub, &queue, 0, everything(), 2);
@@ -125,7 +125,7 @@ fn who_may_see_what_is_looked_up_again_before_anybody_is_live_again() {
 }
 
 /// Installing a checkpoint advances the revision without any event.
-#[tokio::test]
+#[sim_test::test]
 async fn a_jump_of_the_state_sends_everybody_to_history() {
     let (hub, queue, mut output) = stream();
     live(&hub, &queue, 0, key("a"), 2);
@@ -140,7 +140,7 @@ async fn a_jump_of_the_state_sends_everybody_to_history() {
 }
 
 /// Who waits for a lock has no driver that reads history: it looks again.
-#[tokio::test]
+#[sim_test::test]
 async fn who_only_waits_for_something_to_happen_is_woken_by_a_jump() {
     let (hub, queue, _output) = stream();
     live(&hub, &queue, 0, key("a"), 2);
@@ -152,7 +152,7 @@ async fn who_only_waits_for_something_to_happen_is_woken_by_a_jump() {
 }
 
 /// An event for many watchers of a stream is stored and counted once.
-#[tokio::test]
+#[sim_test::test]
 async fn a_full_queue_refuses_and_the_watcher_lags_from_there() {
     let (hub, queue, _output) = stream();
     live(&hub, &queue, 0, everything(), 2);
@@ -165,7 +165,7 @@ async fn a_full_queue_refuses_and_the_watcher_lags_from_there() {
 }
 
 /// Joining responses loses no event, splits no revision, and does not raise the queue's limit.
-#[tokio::test]
+#[sim_test::test]
 async fn revisions_that_wait_behind_others_share_responses_and_fill_the_queue_no_later() {
     let (hub, queue, mut output) = stream();
     live(&hub, &queue, 0, everything(), 2);
@@ -183,7 +183,7 @@ async fn revisions_that_wait_behind_others_share_responses_and_fill_the_queue_no
 }
 
 /// A client resumes after the revision of the last response that it has seen.
-#[tokio::test]
+#[sim_test::test]
 async fn a_shared_response_tells_its_last_revision_and_takes_in_nothing_else() {
     let (hub, queue, mut output) = stream();
     let watcher = live(&hub, &queue, 0, key("a"), 2);
@@ -203,7 +203,7 @@ async fn a_shared_response_tells_its_last_revision_and_takes_in_nothing_else() {
 }
 
 /// Live events that come later must not keep history waiting.
-#[tokio::test]
+#[sim_test::test]
 async fn history_is_read_no_further_than_one_page_ahead_of_the_client() {
     let (hub, queue, mut output) = stream();
     live(&hub, &queue, 0, key("a"), 2);
@@ -222,7 +222,7 @@ async fn history_is_read_no_further_than_one_page_ahead_of_the_client() {
     assert!(queue.changed.notified().now_or_never().is_some(), "the driver is told");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn no_progress_is_told_while_a_watcher_lags_or_starts_in_the_future() {
     let (hub, queue, mut output) = stream();
     let present = live(&hub, &queue, 0, key("a"), 2);
@@ -242,7 +242,7 @@ async fn no_progress_is_told_while_a_watcher_lags_or_starts_in_the_future() {
     assert_eq!(waiting(&queue, &mut output).await, [(-1, vec![]), (0, vec![]), (2, vec![])]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_watcher_that_was_sent_something_is_not_told_its_progress_at_the_next_tick() {
     let (hub, queue, mut output) = stream();
     let watcher = live(&hub, &queue, 0, key("a"), 2);
@@ -252,7 +252,7 @@ async fn a_watcher_that_was_sent_something_is_not_told_its_progress_at_the_next_
     assert_eq!(waiting(&queue, &mut output).await, [(0, vec![2]), (0, vec![])]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_unregistered_watcher_gets_nothing_more() {
     let (hub, queue, mut output) = stream();
     let gone = live(&hub, &queue, 0, key("a"), 2);
@@ -266,7 +266,7 @@ async fn an_unregistered_watcher_gets_nothing_more() {
 }
 
 /// Several of one key, and one of them twice.
-#[tokio::test]
+#[sim_test::test]
 async fn watchers_of_one_key_come_and_go_by_themselves() {
     let (hub, queue, mut output) = stream();
     let watchers: Vec<_> = (0..4).map(|id| live(&hub, &queue, id, key("a"), 2)).collect();

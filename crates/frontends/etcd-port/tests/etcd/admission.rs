@@ -19,7 +19,7 @@ async fn until_used(server: &TestServer, bytes: i64) {
     .await;
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_full_prefix_takes_nothing_more_until_something_is_deleted() {
     let prefix_quotas = Prefixes::parse("/a/=100", |text| text.parse().ok()).unwrap();
     let mut server = TestServer::with(ServerConfig { prefix_quotas, ..ServerConfig::default() }).await;
@@ -39,7 +39,7 @@ async fn a_full_prefix_takes_nothing_more_until_something_is_deleted() {
 }
 
 /// More than may be under way at a time.
-#[tokio::test]
+#[sim_test::test]
 async fn everybody_in_a_crowd_is_served() {
     let server = TestServer::start().await;
     let crowd = (0..3000).map(|number| {

@@ -84,7 +84,7 @@ async fn call(channel: &Channel, path: &str, kind: &str, token: Option<&str>) ->
 }
 
 /// No RPC is left open by forgetting it, as in CVE-2026-33413 (`AccessChecked`). The list of RPCs is the server's own.
-#[tokio::test(flavor = "multi_thread")]
+#[sim_test::test(multi_thread)]
 async fn every_rpc_is_walked_by_everybody() {
     let server = TestServer::guarded().await;
     let [root, eve] = [("root", "root's"), ("eve", "eve's")];
@@ -150,7 +150,7 @@ async fn every_rpc_is_walked_by_everybody() {
     println!("{cells} cells of RPC and caller");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[sim_test::test(multi_thread)]
 async fn users_reach_their_own_keys() {
     let server = TestServer::guarded().await;
     let mut ann = KvClient::new(server.by("ann").await);
@@ -169,7 +169,7 @@ async fn users_reach_their_own_keys() {
 }
 
 /// The stream is open to all; each watcher is let in or refused by itself, in etcd's words.
-#[tokio::test(flavor = "multi_thread")]
+#[sim_test::test(multi_thread)]
 async fn a_watcher_is_refused_what_its_user_may_not_read() {
     let server = TestServer::guarded().await;
     let watch = |key: &str| {
@@ -210,7 +210,7 @@ async fn watching(client: As, key: &str) -> Streaming<WatchResponse> {
 }
 
 /// A client that keeps its permission for a key is still sent every event of it, once.
-#[tokio::test(flavor = "multi_thread")]
+#[sim_test::test(multi_thread)]
 async fn what_is_written_after_a_right_was_taken_away_is_not_shown() {
     let server = TestServer::guarded().await;
     let mut anns = watching(server.by("ann").await, "a1").await;
@@ -233,7 +233,7 @@ async fn what_is_written_after_a_right_was_taken_away_is_not_shown() {
 }
 
 /// etcd's clients open a stream again after `Unavailable`, with a new token if they can have one, and go on where they were.
-#[tokio::test(flavor = "multi_thread")]
+#[sim_test::test(multi_thread)]
 async fn whoever_watched_as_nobody_has_to_say_who_they_are_once_it_matters() {
     let server = TestServer::guarded().await;
     let mut auth = AuthClient::new(server.by("root").await);
@@ -244,7 +244,7 @@ async fn whoever_watched_as_nobody_has_to_say_who_they_are_once_it_matters() {
     assert_eq!(refusal(within(anybodys.message()).await), empty);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[sim_test::test(multi_thread)]
 async fn a_stream_from_before_users_were_told_apart_is_refused_new_watchers() {
     let server = TestServer::guarded().await;
     let mut auth = AuthClient::new(server.by("root").await);
@@ -259,7 +259,7 @@ async fn a_stream_from_before_users_were_told_apart_is_refused_new_watchers() {
     assert!(answer.cancel_reason.ends_with("etcdserver: user name is empty"), "{}", answer.cancel_reason);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[sim_test::test(multi_thread)]
 async fn a_token_ends_with_the_password_that_it_was_given_for() {
     let server = TestServer::guarded().await;
     let ann = server.by("ann").await;
@@ -280,7 +280,7 @@ async fn a_token_ends_with_the_password_that_it_was_given_for() {
 }
 
 /// `--auth-token jwt`: whoever has the key makes tokens, and what they say counts as if a password had been shown.
-#[tokio::test(flavor = "multi_thread")]
+#[sim_test::test(multi_thread)]
 async fn json_web_tokens_are_given_out_and_known() {
     let jwt = Jwt::new("HS256", Some(b"secret"), None, Duration::from_secs(60)).unwrap();
     let server = TestServer::guarded_with(ServerConfig { jwt: Some(jwt), ..ServerConfig::default() }).await;

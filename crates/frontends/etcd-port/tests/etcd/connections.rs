@@ -42,7 +42,7 @@ async fn is_closed_after(address: SocketAddr, bytes: &[u8]) {
     drop(within(stream.read_to_end(&mut Vec::new())).await); // a reset closes it too
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[sim_test::test(multi_thread)]
 async fn a_connection_that_never_finishes_its_opening_is_closed() {
     let server = TestServer::with_port(impatient()).await;
     for bytes in [b"", &OPENING[..10], &OPENING[..24], &OPENING[..30], b"GET /health HTTP/1.1\r\nHost: a\r\n"]
@@ -51,7 +51,7 @@ async fn a_connection_that_never_finishes_its_opening_is_closed() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[sim_test::test(multi_thread)]
 async fn a_connection_that_never_finishes_its_tls_handshake_is_closed() {
     let (server, authority) = (TestServer::start().await, Authority::new());
     let tls = Arc::new(Tls::accepting(authority.options("server", Wish::default())).unwrap());
@@ -71,7 +71,7 @@ async fn a_connection_that_never_finishes_its_tls_handshake_is_closed() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[sim_test::test(multi_thread)]
 async fn an_idle_http2_connection_outlives_the_handshake_timeout() {
     let server = TestServer::with_port(port(|http| http.handshake_timeout = Duration::from_secs(1))).await;
     let mut idle = send(server.address, OPENING).await;
@@ -83,14 +83,14 @@ async fn an_idle_http2_connection_outlives_the_handshake_timeout() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[sim_test::test(multi_thread)]
 async fn a_client_that_answers_no_ping_is_dropped() {
     let keepalive = Some(Keepalive { interval: SHORT, timeout: SHORT });
     let server = TestServer::with_port(port(|http| http.keepalive = keepalive)).await;
     is_closed_after(server.address, OPENING).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[sim_test::test(multi_thread)]
 async fn a_client_that_pings_too_often_is_dropped_and_others_are_served() {
     let ping_interval_min = Some(Duration::from_secs(3600));
     let mut server = TestServer::with_port(port(|http| http.ping_interval_min = ping_interval_min)).await;

@@ -14,7 +14,7 @@ use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 use tonic_reflection::pb::v1::{ServerReflectionRequest, ServerReflectionResponse};
 
 /// What `grpcurl HOST:PORT list` and `describe etcdserverpb.KV` ask.
-#[tokio::test]
+#[sim_test::test]
 async fn the_api_is_described_to_whoever_asks() {
     let server = TestServer::start().await;
     let ask = |request| ServerReflectionRequest { host: String::new(), message_request: Some(request) };
@@ -35,7 +35,7 @@ async fn the_api_is_described_to_whoever_asks() {
 }
 
 /// Single requests are read by our own code, streams by tonic's.
-#[tokio::test]
+#[sim_test::test]
 async fn compressed_requests_are_read() {
     let server = TestServer::start().await;
     let mut kv = KvClient::new(server.channel.clone()).send_compressed(Gzip);
@@ -51,7 +51,7 @@ async fn compressed_requests_are_read() {
 }
 
 /// etcd's Go client 3.4 sends its endpoint as the authority, scheme included. No Rust client would, so the frames are written here.
-#[tokio::test]
+#[sim_test::test]
 async fn an_authority_with_a_scheme_is_served() {
     const DATA: u8 = 0;
     const RST_STREAM: u8 = 3;

@@ -19,7 +19,7 @@ fn range_of(key: &str) -> pb::RangeRequest {
 }
 
 /// §4.3.1 and §4.3.2.
-#[tokio::test]
+#[sim_test::test]
 async fn every_header_names_cluster_member_term_and_revision() {
     let mut server = TestServer::start().await;
     let handle = server.node.handle();
@@ -31,7 +31,7 @@ async fn every_header_names_cluster_member_term_and_revision() {
     assert_eq!(server.put("a", "1").await, 3, "a put of the same value counts");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_pair_comes_back_with_its_revisions_and_version() {
     let mut server = TestServer::start().await;
     server.put("k", "one").await;
@@ -47,7 +47,7 @@ async fn a_pair_comes_back_with_its_revisions_and_version() {
     assert_eq!(revision(&at_two.header), 3, "the header tells the current revision, not the one read");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn ranges_are_limited_sorted_and_counted() {
     let mut server = TestServer::start().await;
     for key in ["c", "a", "b"] {
@@ -68,7 +68,7 @@ async fn ranges_are_limited_sorted_and_counted() {
 }
 
 /// §4.4, "RangeStream": what clients put together is the range. They take messages of 4 MiB, unless they are told otherwise.
-#[tokio::test]
+#[sim_test::test]
 async fn a_range_of_any_size_comes_in_parts() {
     let mut server = TestServer::start().await;
     for number in 0..100 {
@@ -92,7 +92,7 @@ async fn a_range_of_any_size_comes_in_parts() {
 }
 
 /// What is too long to be held is made while it is sent. It is the message that it would have been.
-#[tokio::test]
+#[sim_test::test]
 async fn a_long_range_is_one_message_all_the_same() {
     let mut server = TestServer::start().await;
     for number in 0..90 {
@@ -112,7 +112,7 @@ async fn a_long_range_is_one_message_all_the_same() {
 }
 
 /// Whether one key is read, many, or many in another order.
-#[tokio::test]
+#[sim_test::test]
 async fn every_way_of_reading_is_timed() {
     let mut server = TestServer::start().await;
     server.get("k").await;
@@ -124,7 +124,7 @@ async fn every_way_of_reading_is_timed() {
     assert!(page.contains(counted), "{page}");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_range_that_comes_in_parts_is_neither_sorted_nor_filtered() {
     let mut server = TestServer::start().await;
     let mut refused = async |request| refusal(server.kv.range_stream(request).await);
@@ -139,7 +139,7 @@ async fn a_range_that_comes_in_parts_is_neither_sorted_nor_filtered() {
     assert_eq!(refused(pb::RangeRequest::default()).await, no_key);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn delete_returns_what_it_deleted() {
     let mut server = TestServer::start().await;
     server.put("a", "1").await;
@@ -155,7 +155,7 @@ async fn delete_returns_what_it_deleted() {
     assert_eq!((nothing.deleted, revision(&nothing.header)), (0, 3), "deleting nothing does not count");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_transaction_does_one_branch_atomically() {
     let mut server = TestServer::start().await;
     server.put("k", "old").await;
@@ -185,7 +185,7 @@ async fn a_transaction_does_one_branch_atomically() {
     assert_eq!(revision(&second.header), 3);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_read_only_transaction_writes_nothing_to_the_log() {
     let mut server = TestServer::start().await;
     server.put("k", "v").await;
@@ -198,7 +198,7 @@ async fn a_read_only_transaction_writes_nothing_to_the_log() {
     assert_eq!(server.node.handle().status().replication.committed, committed);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn compacted_revisions_are_refused_and_the_floor_itself_is_read() {
     let mut server = TestServer::start().await;
     for value in ["1", "2", "3"] {
@@ -217,7 +217,7 @@ async fn compacted_revisions_are_refused_and_the_floor_itself_is_read() {
 }
 
 /// §4.10, for every refusal that a KV request can meet.
-#[tokio::test]
+#[sim_test::test]
 async fn refusals_have_etcds_codes_and_texts() {
     let mut server = TestServer::start().await;
     let invalid = |text: &str| (Code::InvalidArgument, format!("etcdserver: {text}"));
@@ -245,7 +245,7 @@ async fn refusals_have_etcds_codes_and_texts() {
 }
 
 /// §4.4 "Size": too large to be written is one error, too large to be received another.
-#[tokio::test]
+#[sim_test::test]
 async fn large_requests_are_refused_in_two_steps() {
     let mut server = TestServer::start().await;
     let of_size = |bytes: usize| put("k", &"v".repeat(bytes));
@@ -259,7 +259,7 @@ async fn large_requests_are_refused_in_two_steps() {
     assert_eq!(server.get("k").await.kvs[0].value.len(), 1_500_000, "the connection lives on");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn old_history_goes_by_itself() {
     let kept = AutoCompaction::Periodic(Duration::from_millis(300));
     let config = ServerConfig { auto_compaction: Some(kept), ..ServerConfig::default() };

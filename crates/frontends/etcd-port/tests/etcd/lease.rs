@@ -18,7 +18,7 @@ fn missing() -> (Code, String) {
     (Code::NotFound, "etcdserver: requested lease not found".to_owned())
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_grant_picks_an_id_and_raises_the_ttl_to_the_minimum() {
     let server = TestServer::start().await;
     let mut lease = LeaseClient::new(server.channel.clone());
@@ -32,7 +32,7 @@ async fn a_grant_picks_an_id_and_raises_the_ttl_to_the_minimum() {
     assert_eq!(refusal(lease.lease_grant(grant(0, 9_000_000_001)).await), too_large);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn keys_go_with_their_lease() {
     let mut server = TestServer::start().await;
     let mut lease = LeaseClient::new(server.channel.clone());
@@ -57,7 +57,7 @@ async fn keys_go_with_their_lease() {
     assert_eq!((times.ttl, times.granted_ttl), (-1, 0));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_keep_alive_stream_renews_each_lease_it_is_asked_for() {
     let server = TestServer::start().await;
     let mut lease = LeaseClient::new(server.channel.clone());
@@ -78,7 +78,7 @@ async fn a_keep_alive_stream_renews_each_lease_it_is_asked_for() {
 }
 
 /// Each request is a frame of its own, and they are more than h2 would hold unread in a large stream window.
-#[tokio::test]
+#[sim_test::test]
 async fn a_burst_of_keep_alives_is_slowed_down_and_answered() {
     const BURST: i64 = 40_000;
     let server = TestServer::start().await;
@@ -95,7 +95,7 @@ async fn a_burst_of_keep_alives_is_slowed_down_and_answered() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_lease_that_nobody_renews_takes_its_keys_away() {
     let config = ServerConfig { election_timeout: Duration::from_millis(100), ..ServerConfig::default() };
     let mut server = TestServer::with(config).await;

@@ -73,7 +73,7 @@ async fn send(server: &TestServer, rng: &mut Rng, method: &MethodDescriptor, wai
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn no_extreme_field_of_any_rpc_ends_the_member_now_or_at_its_restart() {
     let (directory, urls) = (tempfile::tempdir().unwrap(), [free_url()]);
     let config = ServerConfig { bcrypt_cost: 4, ..Default::default() };
@@ -107,7 +107,7 @@ async fn no_extreme_field_of_any_rpc_ends_the_member_now_or_at_its_restart() {
     AuthClient::new(server.channel.clone()).role_add(add).await.unwrap();
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_role_is_bounded_in_name_and_permissions_and_these_can_still_be_narrowed() {
     let server = TestServer::start().await;
     let mut auth = AuthClient::new(server.channel.clone());
@@ -127,7 +127,7 @@ async fn a_role_is_bounded_in_name_and_permissions_and_these_can_still_be_narrow
     grant(0, authpb::permission::Type::Read).await.unwrap();
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn peer_urls_are_bounded_in_length_and_number() {
     let server = TestServer::start().await;
     let free = free_url();

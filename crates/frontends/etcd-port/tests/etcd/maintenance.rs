@@ -22,7 +22,7 @@ fn maintenance(server: &TestServer) -> MaintenanceClient {
 }
 
 /// §4.7: a member over its quota takes nothing that needs space; deletes and compaction make room.
-#[tokio::test]
+#[sim_test::test]
 async fn a_full_store_refuses_what_needs_space_and_says_so() {
     let config = ServerConfig { quota_bytes: 100_000, ..Default::default() };
     let mut server = TestServer::with(config).await;
@@ -51,7 +51,7 @@ async fn a_full_store_refuses_what_needs_space_and_says_so() {
 }
 
 /// As etcd 3.5 answers, but for reads, which it goes on to serve.
-#[tokio::test]
+#[sim_test::test]
 async fn an_alarm_is_raised_and_taken_back_by_hand() {
     use AlarmAction::{Activate, Deactivate, Get};
     use pb::AlarmType::{Corrupt, None, Nospace};
@@ -81,7 +81,7 @@ async fn an_alarm_is_raised_and_taken_back_by_hand() {
     assert_eq!(server.put("k", "").await, 3);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn health_knows_of_alarms_unless_they_are_excluded() {
     let server = TestServer::start().await;
     alarm(&server, AlarmAction::Activate, 5, pb::AlarmType::Corrupt).await;
@@ -102,7 +102,7 @@ async fn health_knows_of_alarms_unless_they_are_excluded() {
 }
 
 /// The refusals of etcd 3.5; nothing is granted, because there is nothing to go back to.
-#[tokio::test]
+#[sim_test::test]
 async fn there_is_no_version_to_go_back_to() {
     let server = TestServer::start().await;
     let ask = async |action: DowngradeAction, version: &str| {

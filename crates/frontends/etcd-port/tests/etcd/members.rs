@@ -7,7 +7,7 @@ use pb::ClusterClient;
 use pb::MaintenanceClient;
 use tonic::Code;
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_members_are_listed_without_a_revision() {
     let mut server = TestServer::start().await;
     server.put("k", "v").await;
@@ -29,7 +29,7 @@ fn add(port: u16, is_learner: bool) -> pb::MemberAddRequest {
     pb::MemberAddRequest { peer_urls: urls(port), is_learner }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn members_are_added_moved_and_removed_while_the_cluster_serves() {
     let mut server = TestServer::start().await;
     let mut cluster = ClusterClient::new(server.channel.clone());
@@ -52,7 +52,7 @@ async fn members_are_added_moved_and_removed_while_the_cluster_serves() {
     assert_ne!(again.member.unwrap().id, member.id, "an id is never used twice");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_learner_is_shown_as_one_and_promoted_only_when_it_is_ready() {
     let server = TestServer::start().await;
     let mut cluster = ClusterClient::new(server.channel.clone());
@@ -68,7 +68,7 @@ async fn a_learner_is_shown_as_one_and_promoted_only_when_it_is_ready() {
 }
 
 /// etcd-api.md §4.7: status and serializable ranges only; clients then turn to a voter.
-#[tokio::test]
+#[sim_test::test]
 async fn a_learner_answers_what_etcds_learners_answer() {
     let (mut voter, mut learner) = TestServer::with_learner().await;
     voter.put("k", "v").await;
@@ -107,7 +107,7 @@ async fn a_learner_answers_what_etcds_learners_answer() {
 }
 
 /// etcd-api.md §4.10.
-#[tokio::test]
+#[sim_test::test]
 async fn senseless_changes_are_refused_in_the_words_of_etcd() {
     let server = TestServer::start().await;
     let me = server.node.handle().id().0;
@@ -131,7 +131,7 @@ async fn senseless_changes_are_refused_in_the_words_of_etcd() {
     assert_eq!(refusal(last), (Code::FailedPrecondition, text.to_owned()));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn leadership_moves_only_to_a_voter_and_only_from_the_leader() {
     let server = TestServer::start().await;
     let mut maintenance = MaintenanceClient::new(server.channel.clone());
@@ -146,7 +146,7 @@ async fn leadership_moves_only_to_a_voter_and_only_from_the_leader() {
     assert_eq!(refusal(maintenance.move_leader(to(me)).await), (Code::FailedPrecondition, text.to_owned()));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn status_tells_where_the_member_stands() {
     let mut server = TestServer::with(ServerConfig { quota_bytes: 1 << 30, ..Default::default() }).await;
     server.put("k", "v").await;
@@ -161,7 +161,7 @@ async fn status_tells_where_the_member_stands() {
     assert_eq!(status.errors, [""; 0]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn without_a_leader_status_still_answers_and_says_so() {
     let server = TestServer::leaderless(ServerConfig::default()).await;
     let mut maintenance = MaintenanceClient::new(server.channel.clone());
@@ -170,7 +170,7 @@ async fn without_a_leader_status_still_answers_and_says_so() {
     assert_eq!(status.errors, ["etcdserver: no leader"]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn there_is_nothing_to_defragment_and_no_alarm() {
     let server = TestServer::start().await;
     let mut maintenance = MaintenanceClient::new(server.channel.clone());
@@ -182,7 +182,7 @@ async fn there_is_nothing_to_defragment_and_no_alarm() {
 
 /// etcd-api.md §4.7: whole sectors, counted down, and a digest of 32 bytes. What the file holds is compared with etcd's by
 /// `cargo xtask e2e import`.
-#[tokio::test]
+#[sim_test::test]
 async fn a_snapshot_is_counted_down_and_ends_with_its_digest() {
     let mut server = TestServer::start().await;
     for number in 0..40 {

@@ -16,7 +16,7 @@ use tokio_tungstenite::tungstenite::Error;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::{WebSocketStream, client_async};
 
-#[tokio::test]
+#[sim_test::test]
 async fn health_and_version_answer_as_etcd_does() {
     let server = TestServer::start().await;
     for path in ["/health", "/health?serializable=true"] {
@@ -29,7 +29,7 @@ async fn health_and_version_answer_as_etcd_does() {
     assert!(http_get(server.address, "/readyz").await.ends_with("\r\n\r\nok\n"));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn without_a_leader_health_is_503_and_local_health_is_not() {
     let server = TestServer::leaderless(ServerConfig::default()).await;
     let answer = http_get(server.address, "/health").await;
@@ -41,7 +41,7 @@ async fn without_a_leader_health_is_503_and_local_health_is_not() {
     assert_eq!(status, i32::from(ServingStatus::NotServing));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn grpc_health_is_serving_for_the_server_and_unknown_for_others() {
     let server = TestServer::start().await;
     let mut health = HealthClient::new(server.channel.clone());
@@ -52,7 +52,7 @@ async fn grpc_health_is_serving_for_the_server_and_unknown_for_others() {
     assert_eq!(other.unwrap_err().code(), tonic::Code::NotFound);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_http1_request_elsewhere_gets_a_404_that_says_what_is_here() {
     let server = TestServer::start().await;
     let answer = http_get(server.address, "/nowhere").await;
@@ -68,7 +68,7 @@ async fn an_http1_request_elsewhere_gets_a_404_that_says_what_is_here() {
 }
 
 /// etcd-api.md §4.11: numbers of 64 bits are strings, bytes are base64, defaults are left out. `e2e differential` compares the rest.
-#[tokio::test]
+#[sim_test::test]
 async fn the_api_is_spoken_as_json() {
     let mut server = TestServer::start().await;
     server.put("foo", "bar").await;
@@ -89,7 +89,7 @@ async fn the_api_is_spoken_as_json() {
     assert!(http_get(address, "/v3/kv/range").await.starts_with("HTTP/1.1 405 "));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_gateway_has_the_older_prefix_and_ignores_the_content_type() {
     let server = TestServer::start().await;
     for (path, content_type, status) in [
@@ -107,7 +107,7 @@ async fn the_gateway_has_the_older_prefix_and_ignores_the_content_type() {
 }
 
 /// With status 200, Patroni takes a keep-alive without a leader for a lost lease.
-#[tokio::test]
+#[sim_test::test]
 async fn a_stream_that_fails_before_its_first_message_has_the_status_of_its_error() {
     let server = TestServer::leaderless(ServerConfig::default()).await;
     let (status, body) =
@@ -130,7 +130,7 @@ fn stream_error(line: &str) -> (u64, u64) {
     (error["grpc_code"].as_u64().unwrap(), error["http_code"].as_u64().unwrap())
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_token_may_come_as_grpc_metadata_and_then_wins() {
     let server = TestServer::guarded().await;
     let token = server.token("ann", "ann's").await.unwrap();
@@ -149,7 +149,7 @@ async fn a_token_may_come_as_grpc_metadata_and_then_wins() {
 }
 
 /// `docs/operating/security.md` lists the same routes.
-#[tokio::test]
+#[sim_test::test]
 async fn with_authentication_debug_pages_take_root_and_the_others_stay_open() {
     let open = TestServer::start().await;
     assert_eq!(request(open.address, "GET /debug/vars", "accept: */*", "").await.0, 200);
@@ -192,7 +192,7 @@ async fn request(address: SocketAddr, line: &str, headers: &str, body: &str) -> 
 }
 
 /// RFC 6455, and who is let in by etcd's protocols `Bearer, TOKEN`.
-#[tokio::test]
+#[sim_test::test]
 async fn a_web_page_watches_over_a_websocket() {
     let mut server = TestServer::start().await;
     server.put("foo", "old").await;
@@ -216,7 +216,7 @@ async fn a_web_page_watches_over_a_websocket() {
     assert!(within(socket.next()).await.unwrap().unwrap().is_close());
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_websocket_is_for_pages_that_are_listed() {
     let port = PortSettings { origins: AllowList::parse("http://good"), ..PortSettings::default() };
     let server = TestServer::with_port(port).await;
@@ -244,7 +244,7 @@ async fn websocket(
 }
 
 /// As etcd's `--cors` and `--host-whitelist`.
-#[tokio::test]
+#[sim_test::test]
 async fn pages_and_names_that_are_not_listed_are_not_served() {
     let port = PortSettings {
         origins: AllowList::parse("http://good"),
@@ -264,7 +264,7 @@ async fn pages_and_names_that_are_not_listed_are_not_served() {
     assert!(rebound.starts_with("HTTP/1.0 421 ") && !rebound.contains("etcdserver"), "{rebound}");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn garbage_closes_its_own_connection_and_harms_no_other() {
     let mut server = TestServer::start().await;
     let noise: Vec<u8> = (0..4096u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 13) as u8 | 0x80).collect();
@@ -280,7 +280,7 @@ async fn garbage_closes_its_own_connection_and_harms_no_other() {
 }
 
 /// `etcd-metrics.md`: the names that etcd's dashboards and alerts read.
-#[tokio::test]
+#[sim_test::test]
 async fn metrics_have_etcds_names_and_count_what_happened() {
     let mut server = TestServer::start().await;
     server.put("k", "v").await;

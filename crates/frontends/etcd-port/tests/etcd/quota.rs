@@ -87,7 +87,7 @@ async fn files_shrink(directory: &Path) {
     .await;
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn after_the_runbook_every_member_of_three_takes_writes() {
     let directory = tempfile::tempdir().unwrap();
     let members = start(directory.path(), &[free_url(), free_url(), free_url()]).await;
@@ -113,7 +113,7 @@ async fn after_the_runbook_every_member_of_three_takes_writes() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn compacting_history_alone_makes_room_and_the_files_shrink_unasked() {
     let directory = tempfile::tempdir().unwrap();
     let server = start(directory.path(), &[free_url()]).await.remove(0);
@@ -125,7 +125,7 @@ async fn compacting_history_alone_makes_room_and_the_files_shrink_unasked() {
     put(&server, 0).await.unwrap();
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_delete_takes_no_space_and_defragmenting_returns_it() {
     let directory = tempfile::tempdir().unwrap();
     let server = start(directory.path(), &[free_url()]).await.remove(0);
@@ -143,7 +143,7 @@ async fn a_delete_takes_no_space_and_defragmenting_returns_it() {
     files_shrink(directory.path()).await;
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_store_that_restarts_full_is_full_until_it_is_compacted() {
     let (directory, urls) = (tempfile::tempdir().unwrap(), [free_url()]);
     let server = start(directory.path(), &urls).await.remove(0);
@@ -157,7 +157,7 @@ async fn a_store_that_restarts_full_is_full_until_it_is_compacted() {
     put(&server, 0).await.unwrap();
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_compaction_returns_its_space_without_a_quota_or_a_defragmentation() {
     let directory = tempfile::tempdir().unwrap();
     let server =

@@ -34,7 +34,7 @@ async fn in_line(server: &mut TestServer, count: i64) {
     within(async { while server.range(everything()).await.unwrap().count != count {} }).await;
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_lock_is_held_by_one_until_it_is_unlocked() {
     let mut server = TestServer::start().await;
     grant(&server, 0x1f).await;
@@ -54,7 +54,7 @@ async fn a_lock_is_held_by_one_until_it_is_unlocked() {
     assert_eq!(&next.key[..], b"l/20");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn who_brings_no_lease_gets_one_of_60_seconds() {
     let mut server = TestServer::start().await;
     let mut lock = LockClient::new(server.channel.clone());
@@ -66,7 +66,7 @@ async fn who_brings_no_lease_gets_one_of_60_seconds() {
     assert_eq!(lease.lease_time_to_live(asked).await.unwrap().into_inner().granted_ttl, 60);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_lock_with_a_lease_that_does_not_exist_is_refused() {
     let server = TestServer::start().await;
     let mut lock = LockClient::new(server.channel.clone());
@@ -74,7 +74,7 @@ async fn a_lock_with_a_lease_that_does_not_exist_is_refused() {
     assert_eq!(refusal(lock.lock(lock_of(5)).await), missing);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_client_that_gives_up_leaves_the_line() {
     let mut server = TestServer::start().await;
     grant(&server, 1).await;
@@ -88,7 +88,7 @@ async fn a_client_that_gives_up_leaves_the_line() {
     in_line(&mut server, 1).await;
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_client_that_gives_up_while_it_enters_leaves_the_line() {
     let mut server = TestServer::start().await;
     grant(&server, 1).await;
@@ -109,7 +109,7 @@ async fn a_client_that_gives_up_while_it_enters_leaves_the_line() {
     in_line(&mut server, 2).await;
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_waiter_whose_lease_is_gone_is_told_so_while_the_holder_stays() {
     let mut server = TestServer::start().await;
     grant(&server, 1).await;
@@ -129,7 +129,7 @@ async fn a_waiter_whose_lease_is_gone_is_told_so_while_the_holder_stays() {
     assert_eq!(refusal(within(campaigning).await.unwrap()), not_leader);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn leadership_passes_down_the_line() {
     let mut server = TestServer::start().await;
     grant(&server, 1).await;
@@ -165,7 +165,7 @@ async fn next_value(stream: &mut etcd_proto::Streaming<election::LeaderResponse>
     String::from_utf8(news.kv.unwrap().value.to_vec()).unwrap()
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn observers_see_each_leader_and_what_it_proclaims() {
     let server = TestServer::start().await;
     grant(&server, 1).await;
@@ -182,7 +182,7 @@ async fn observers_see_each_leader_and_what_it_proclaims() {
     assert_eq!(next_value(&mut seen).await, "two");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_waiter_has_left_the_line_when_it_is_told_of_an_interruption() {
     let mut server = TestServer::start().await;
     grant(&server, 1).await;
@@ -209,7 +209,7 @@ async fn a_waiter_has_left_the_line_when_it_is_told_of_an_interruption() {
     assert_eq!(refusal(answer), (Code::Unavailable, "etcdserver: another cluster has taken over".to_owned()));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_member_that_is_cut_off_ends_its_observers_and_keeps_its_waiters() {
     let mut server = TestServer::start().await;
     grant(&server, 1).await;

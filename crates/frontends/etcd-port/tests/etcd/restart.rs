@@ -19,7 +19,7 @@ fn impatient() -> ServerConfig {
     ServerConfig { election_timeout: Duration::from_millis(100), ..ServerConfig::default() }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_state_from_before_authentication_was_enabled_is_never_served() {
     let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("restart-{}", std::process::id()));
     let [first, second] = pair().map(|mut config| {
@@ -59,7 +59,7 @@ async fn a_state_from_before_authentication_was_enabled_is_never_served() {
     std::fs::remove_dir_all(directory).ok();
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn operators_are_told_what_the_member_waits_for() {
     let [first, _absent] = pair();
     let server = TestServer::of(first, impatient(), false).await;
@@ -82,7 +82,7 @@ async fn operators_are_told_what_the_member_waits_for() {
     assert_eq!(server.metric("althing_catching_up").await, 1);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_http2_handshake_is_answered_only_once_the_member_serves() {
     let [first, second] = pair();
     let server = TestServer::of(first, impatient(), false).await;

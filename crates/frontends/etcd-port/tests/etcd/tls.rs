@@ -26,7 +26,7 @@ async fn demanding(authority: &Authority) -> TestServer {
     TestServer::encrypted(Options { requires_certificate: true, ..options }).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[sim_test::test(multi_thread)]
 async fn a_certificates_common_name_is_its_user() {
     let authority = Authority::new();
     let server = demanding(&authority).await;
@@ -47,7 +47,7 @@ async fn a_certificates_common_name_is_its_user() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[sim_test::test(multi_thread)]
 async fn whoever_shows_no_good_certificate_is_not_served() {
     let authority = Authority::new();
     let server = demanding(&authority).await;
@@ -66,7 +66,7 @@ async fn whoever_shows_no_good_certificate_is_not_served() {
 }
 
 /// GHSA-3wh4-j44w-pg92: one port that asks for less is one too many.
-#[tokio::test(flavor = "multi_thread")]
+#[sim_test::test(multi_thread)]
 async fn the_port_for_metrics_demands_the_same_certificates() {
     let authority = Authority::new();
     let options = Options { requires_certificate: true, ..authority.options("server", Wish::default()) };
@@ -89,7 +89,7 @@ async fn the_port_for_metrics_demands_the_same_certificates() {
 }
 
 /// Certificates are renewed while clients come and go: none of them notices, and new ones see the new one.
-#[tokio::test(flavor = "multi_thread")]
+#[sim_test::test(multi_thread)]
 async fn certificates_are_renewed_under_load() {
     let authority = Authority::new();
     let server = demanding(&authority).await;

@@ -393,7 +393,7 @@ async fn restore(root: &As) {
 }
 
 /// CVE-2026-33413, CVE-2026-33343, CVE-2026-44283 and GHSA-xg4h-6gfc-h4m8 were cells of this table.
-#[tokio::test(flavor = "multi_thread")]
+#[sim_test::test(multi_thread)]
 async fn nobody_does_more_than_they_may_and_everybody_all_that_they_may() {
     let server = TestServer::with(ServerConfig { bcrypt_cost: 4, ..ServerConfig::default() }).await;
     let (callers, operations) = (callers(), operations());

@@ -85,7 +85,7 @@ fn delete(key: &str) -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest { key: key.to_owned().into(), ..Default::default() }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_watcher_gets_what_happens_to_its_keys_and_nothing_else() {
     let mut server = TestServer::start().await;
     let mut stream = Stream::open(&server.channel).await;
@@ -106,7 +106,7 @@ async fn a_watcher_gets_what_happens_to_its_keys_and_nothing_else() {
 }
 
 /// More streams than are sent to at once.
-#[tokio::test]
+#[sim_test::test]
 async fn every_one_of_many_streams_gets_every_event() {
     let mut server = TestServer::start().await;
     let mut streams = Vec::new();
@@ -124,7 +124,7 @@ async fn every_one_of_many_streams_gets_every_event() {
 }
 
 /// Writers write while watchers start at every revision; each gets each later revision once, in order.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn history_joins_the_present_without_a_gap_or_a_duplicate() {
     const WRITES: i64 = 600;
     let mut server = TestServer::start().await;
@@ -152,7 +152,7 @@ async fn history_joins_the_present_without_a_gap_or_a_duplicate() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_events_of_one_revision_come_in_one_response() {
     let mut server = TestServer::start().await;
     let mut live = Stream::open(&server.channel).await;
@@ -172,7 +172,7 @@ async fn the_events_of_one_revision_come_in_one_response() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_response_that_is_too_large_is_fragmented_if_the_watcher_asked_for_it() {
     let mut server = TestServer::with(ServerConfig { max_request_bytes: 20_000, ..Default::default() }).await;
     let mut stream = Stream::open(&server.channel).await;
@@ -196,7 +196,7 @@ async fn a_response_that_is_too_large_is_fragmented_if_the_watcher_asked_for_it(
     assert_eq!(first.events.len() + last.events.len(), 60);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn filters_and_prev_kv_are_heeded_live_and_in_history() {
     let mut server = TestServer::start().await;
     let wishes = |start_revision| {
@@ -233,7 +233,7 @@ async fn filters_and_prev_kv_are_heeded_live_and_in_history() {
 }
 
 /// §4.5: `created` first, then `canceled` with the compacted revision, without reason or revision.
-#[tokio::test]
+#[sim_test::test]
 async fn a_start_below_the_compacted_revision_is_canceled() {
     let mut server = TestServer::start().await;
     for n in 0..5 {
@@ -250,7 +250,7 @@ async fn a_start_below_the_compacted_revision_is_canceled() {
     assert_eq!(revisions(&stream.events(3).await), [4, 5, 6], "the compacted revision itself is there");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_watcher_of_the_future_gets_nothing_earlier() {
     let mut server = TestServer::start().await;
     let mut stream = Stream::open(&server.channel).await;
@@ -262,7 +262,7 @@ async fn a_watcher_of_the_future_gets_nothing_earlier() {
     assert_eq!(revisions(&stream.events(2).await), [4, 5]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_canceled_watcher_gets_one_last_response_and_an_unknown_one_none() {
     let mut server = TestServer::start().await;
     let mut stream = Stream::open(&server.channel).await;
@@ -276,7 +276,7 @@ async fn a_canceled_watcher_gets_one_last_response_and_an_unknown_one_none() {
     assert_eq!(created.watch_id, 9, "its id is free again, and nothing came between");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn senseless_watchers_are_refused_with_etcds_reasons() {
     let server = TestServer::start().await;
     let mut stream = Stream::open(&server.channel).await;
@@ -297,7 +297,7 @@ async fn senseless_watchers_are_refused_with_etcds_reasons() {
 }
 
 /// Every event up to the revision of a progress response is delivered before it.
-#[tokio::test]
+#[sim_test::test]
 async fn progress_is_told_for_the_whole_stream_when_asked() {
     let mut server = TestServer::start().await;
     let mut stream = Stream::open(&server.channel).await;
@@ -316,7 +316,7 @@ async fn progress_is_told_for_the_whole_stream_when_asked() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn idle_watchers_that_asked_for_it_are_told_how_far_they_are() {
     let watch_progress_interval = Duration::from_millis(50);
     let mut server = TestServer::with(ServerConfig { watch_progress_interval, ..Default::default() }).await;
@@ -337,7 +337,7 @@ async fn idle_watchers_that_asked_for_it_are_told_how_far_they_are() {
 }
 
 /// The client of a stream reads nothing while far more is written than may wait for it, then everything.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_slow_watcher_falls_behind_and_still_gets_everything_once() {
     const WRITES: i64 = 160;
     let mut server = TestServer::start().await;
@@ -360,7 +360,7 @@ async fn a_slow_watcher_falls_behind_and_still_gets_everything_once() {
 }
 
 /// A second stream is given the pages that were read for the first.
-#[tokio::test]
+#[sim_test::test]
 async fn history_that_was_read_for_others_is_as_each_asks_for_it_and_gone_once_it_is_compacted() {
     const LAST: i64 = 300;
     let mut server = TestServer::start().await;
@@ -383,7 +383,7 @@ async fn history_that_was_read_for_others_is_as_each_asks_for_it_and_gone_once_i
 }
 
 /// A driver that spins would block its runtime and every timer on it, so another thread keeps the time.
-#[test]
+#[sim_test::test]
 fn a_stream_that_needs_history_while_a_checkpoint_is_installed_ends_as_unavailable() {
     let (sender, outcome) = std::sync::mpsc::channel();
     let watch = async {
@@ -412,7 +412,7 @@ fn mark_state_incomplete(server: &TestServer) {
     assert!(matches!(reader.revision(), Err(etcd_machine::ReadError::Incomplete)));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_stream_that_demands_a_leader_is_refused_without_one() {
     let election_timeout = Duration::from_millis(50);
     let server = TestServer::leaderless(ServerConfig { election_timeout, ..Default::default() }).await;
@@ -426,7 +426,7 @@ async fn a_stream_that_demands_a_leader_is_refused_without_one() {
     stream.create(key("k")).await; // others may watch
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn being_cut_off_ends_only_the_streams_that_demand_a_leader_and_being_replaced_ends_all() {
     let mut server = TestServer::start().await;
     let (_ask, asked) = mpsc::channel(1);
@@ -445,7 +445,7 @@ async fn being_cut_off_ends_only_the_streams_that_demand_a_leader_and_being_repl
     assert_eq!(within(stream.answers.message()).await.unwrap_err().code(), Code::Unavailable);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn stopping_the_server_ends_its_streams_with_a_reason() {
     let mut server = TestServer::start().await;
     let mut stream = Stream::open(&server.channel).await;
@@ -456,7 +456,7 @@ async fn stopping_the_server_ends_its_streams_with_a_reason() {
     assert_eq!((ended.code(), ended.message()), (Code::Unavailable, "etcdserver: server stopped"));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_deletion_too_large_to_publish_reaches_each_watcher_from_history() {
     let mut server = TestServer::start().await;
     let value = "v".repeat(1 << 20);

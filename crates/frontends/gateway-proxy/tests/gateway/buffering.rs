@@ -12,7 +12,7 @@ use crate::harness::{Backend, Fixture, header, listen, read_head, reply, until};
 /// More than the sockets between a backend and a client hold.
 const LARGE_BYTES: usize = 24 << 20;
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_backend_gets_an_upload_only_when_it_is_complete() {
     let (fixture, backend) = (Fixture::start().await, Backend::named("app").await);
     fixture.register(backend.port).await;
@@ -31,7 +31,7 @@ async fn a_backend_gets_an_upload_only_when_it_is_complete() {
     until(|| fixture.metric("buffered_disk_bytes") == 0).await;
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_upload_beyond_the_buffer_space_is_streamed() {
     let fixture = Fixture::start_with(|config| config.web.buffer_bytes = 1 << 20).await;
     let backend = Backend::named("app").await;
@@ -43,7 +43,7 @@ async fn an_upload_beyond_the_buffer_space_is_streamed() {
     until(|| fixture.metric("buffered_disk_bytes") == 0).await;
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_response_is_read_whole_while_the_client_reads_nothing() {
     let (fixture, sent) = (Fixture::start().await, Arc::new(AtomicUsize::new(0)));
     let content: Arc<[u8]> = b"0123456789a".repeat(LARGE_BYTES / 11).into();
@@ -73,7 +73,7 @@ async fn a_response_is_read_whole_while_the_client_reads_nothing() {
     until(|| fixture.metric("buffered_disk_bytes") == 0).await;
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn buffering_holds_back_no_part_of_a_response() {
     let fixture = Fixture::start().await;
     let port = listen(|mut stream| async move {
@@ -92,7 +92,7 @@ async fn buffering_holds_back_no_part_of_a_response() {
     assert!(read_head(&mut client).await.contains("first"));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_client_cannot_turn_buffering_off() {
     let (fixture, backend) = (Fixture::start().await, Backend::named("app").await);
     fixture.register(backend.port).await;
@@ -108,7 +108,7 @@ async fn a_client_cannot_turn_buffering_off() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_named_route_gets_the_whole_upload_after_an_error_or_a_redirect() {
     let (fixture, other) = (Fixture::start().await, Backend::named("other").await);
     let first = Backend::start(|request| {

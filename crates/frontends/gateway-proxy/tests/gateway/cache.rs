@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::harness::{Backend, Fixture, header, reply, send, until};
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_fresh_response_is_reused_until_an_unsafe_request_changes_it() {
     let (fixture, backend) =
         start(&[("cache-control", "max-age=3600"), ("etag", "\"1\""), ("vary", "accept")]).await;
@@ -32,7 +32,7 @@ async fn a_fresh_response_is_reused_until_an_unsafe_request_changes_it() {
     assert_eq!(header(fixture.get("/a").await.headers(), "cache-status"), "althing; fwd=miss");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_write_invalidates_the_locations_on_its_own_host() {
     let (fixture, _) = start(&[
         ("cache-control", "max-age=3600"),
@@ -47,7 +47,7 @@ async fn a_write_invalidates_the_locations_on_its_own_host() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_stale_response_is_revalidated() {
     let (fixture, backend) = start(&[("cache-control", "no-cache"), ("etag", "\"1\"")]).await;
     fixture.get("/").await;
@@ -58,7 +58,7 @@ async fn a_stale_response_is_revalidated() {
     assert_eq!(fixture.send("GET", "/", &[("cache-control", "only-if-cached")], "").await.status(), 504);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_response_to_an_authorised_request_is_not_shared() {
     let (fixture, backend) = start(&[("cache-control", "max-age=3600")]).await;
     fixture.send("GET", "/", &[("authorization", "secret")], "").await;
@@ -66,7 +66,7 @@ async fn a_response_to_an_authorised_request_is_not_shared() {
     assert_eq!(backend.count(), 2);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_response_to_an_api_key_is_not_shared() {
     let (fixture, backend) = start(&[("cache-control", "max-age=3600")]).await;
     fixture.send("GET", "/", &[("x-api-key", "secret")], "").await;
@@ -74,7 +74,7 @@ async fn a_response_to_an_api_key_is_not_shared() {
     assert_eq!(backend.count(), 2);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn concurrent_misses_share_one_fetch_unless_the_response_is_private() {
     for (directives, expected) in [("max-age=3600", 1), ("private, max-age=3600", 10)] {
         let (fixture, release) = (Fixture::start().await, Arc::new(tokio::sync::Semaphore::new(0)));
@@ -92,6 +92,7 @@ async fn concurrent_misses_share_one_fetch_unless_the_response_is_private() {
         let requests: Vec<_> =
             (0..10).map(|_| tokio::spawn(send(fixture.address, "GET", "/", &[], ""))).collect();
         until(|| fixture.metric("connections") == 10).await;
+        // Simulated time passes only once every request has come as far as it can.
         tokio::time::sleep(Duration::from_millis(100)).await;
         release.add_permits(1);
         for request in requests {
@@ -101,7 +102,7 @@ async fn concurrent_misses_share_one_fetch_unless_the_response_is_private() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_caller_with_credentials_gets_an_anonymous_response_only_if_it_is_public() {
     for (headers, expected) in [
         (&[("cache-control", "max-age=3600")], "althing; fwd=miss"),
@@ -119,7 +120,7 @@ async fn a_caller_with_credentials_gets_an_anonymous_response_only_if_it_is_publ
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_304_with_another_tag_relabels_nothing() {
     let (fixture, calls) = (Fixture::start().await, Arc::new(AtomicUsize::new(0)));
     let backend = Backend::start(move |request| {
@@ -137,7 +138,7 @@ async fn a_304_with_another_tag_relabels_nothing() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_credential_that_a_header_rule_renames_still_tells_callers_apart() {
     let (fixture, _) = start(&[("cache-control", "max-age=3600"), ("vary", "cookie")]).await;
     for (rules, credential, expected) in [

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 
 use crate::harness::{Backend, Fixture, dead_port, header, listen, read_head, reply};
 
-#[tokio::test]
+#[sim_test::test]
 async fn by_default_only_unreachable_backends_open_the_breaker() {
     let fixture = Fixture::start().await;
     let backend = Backend::start(|_| async { reply(500, &[], "") }).await;
@@ -27,7 +27,7 @@ async fn by_default_only_unreachable_backends_open_the_breaker() {
     assert_eq!(fixture.metric("breaker_state"), 2);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_idempotency_key_belongs_to_its_caller() {
     let fixture = Fixture::start().await;
     let backend = Backend::start(|request| ready(reply(200, &[], header(request.headers(), "x-shop")))).await;
@@ -57,7 +57,7 @@ async fn an_idempotency_key_belongs_to_its_caller() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn old_and_new_gateways_never_both_get_a_key() {
     let fixture = Fixture::start().await;
     for (key, callers) in [("a", [Value::Null, json!("ann")]), ("b", [json!("ann"), Value::Null])] {
@@ -69,7 +69,7 @@ async fn old_and_new_gateways_never_both_get_a_key() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_event_stream_with_a_key_is_not_held_back() {
     let fixture = Fixture::start().await;
     let port = listen(|mut stream| async move {
@@ -89,7 +89,7 @@ async fn an_event_stream_with_a_key_is_not_held_back() {
     assert_eq!(fixture.send("POST", "/", &[("idempotency-key", "k")], "").await.status(), 409);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn no_spelling_of_a_path_escapes_its_route() {
     let fixture = Fixture::start().await;
     fixture.register(Backend::named("a").await.port).await;

@@ -16,7 +16,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::harness::{Fixture, start_gateway, until};
 
-#[tokio::test]
+#[sim_test::test]
 async fn files_are_chosen_by_name_and_a_broken_one_leaves_the_old_in_force() {
     let dir = tempfile::tempdir().unwrap();
     let [exact, wild] = ["a.web.test", "*.web.test"].map(|name| make(&dir.path().join(name), name));
@@ -35,7 +35,7 @@ async fn files_are_chosen_by_name_and_a_broken_one_leaves_the_old_in_force() {
     assert_eq!(shown(fixture.address, "a.web.test").await, Some(exact));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_stored_challenge_is_answered_and_a_stored_certificate_is_in_the_snapshot() {
     let fixture = Fixture::start().await;
     let certificate = make(fixture.dir.path(), "web.test");

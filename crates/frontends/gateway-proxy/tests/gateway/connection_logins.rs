@@ -20,7 +20,7 @@ const HELLO: (&str, &str) = ("authorization", "NTLM hello");
 const ANNA: (&str, &str) = ("authorization", "ntlm anna");
 const KEY: (&str, &str) = ("idempotency-key", "order-1");
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_login_stays_with_its_client_and_with_one_backend() {
     for route in [json!({}), json!({ "protocol": "http2" }), json!({ "hedge_after": "1ms" })] {
         let (fixture, intranet) = start(route.clone()).await;
@@ -38,7 +38,7 @@ async fn a_login_stays_with_its_client_and_with_one_backend() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_login_needs_no_challenge_and_may_be_meant_for_a_proxy() {
     let (fixture, _intranet) = start(json!({})).await;
     for name in ["authorization", "proxy-authorization"] {
@@ -51,7 +51,7 @@ async fn a_login_needs_no_challenge_and_may_be_meant_for_a_proxy() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_clients_connection_closes_with_the_backends() {
     let (fixture, intranet) = start(json!({})).await;
     let mut anna = Browser::http1(&fixture).await;
@@ -64,7 +64,7 @@ async fn the_clients_connection_closes_with_the_backends() {
     until(|| matches!(&anna, Browser::Http1(sender) if sender.is_closed())).await;
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_cache_neither_stores_nor_answers_for_a_login() {
     let (fixture, _intranet) = start(json!({ "cache": true })).await;
     let mut anna = Browser::http1(&fixture).await;
@@ -81,7 +81,7 @@ async fn the_cache_neither_stores_nor_answers_for_a_login() {
     assert_eq!(header(visitor.headers(), "cache-status"), "althing; fwd=miss");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_idempotency_key_runs_once_and_replays_nothing_of_a_login() {
     let (fixture, intranet) = start(json!({ "idempotency": "optional" })).await;
     let mut anna = Browser::http1(&fixture).await;
@@ -99,7 +99,7 @@ async fn an_idempotency_key_runs_once_and_replays_nothing_of_a_login() {
     assert_eq!(intranet.pages.load(Relaxed), 1);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_streams_of_an_http2_client_share_no_login() {
     for route in [json!({}), json!({ "protocol": "http2" })] {
         let (fixture, _intranet) = start(route).await;
@@ -114,7 +114,7 @@ async fn the_streams_of_an_http2_client_share_no_login() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_clients_of_a_trusted_proxy_share_no_login() {
     let fixture = Fixture::start_with(|config| config.trusted_proxies = "127.0.0.1".parse().unwrap()).await;
     fixture.register(Arc::new(Intranet::default()).listen().await).await;
@@ -128,7 +128,7 @@ async fn the_clients_of_a_trusted_proxy_share_no_login() {
     assert_eq!(proxy.send("GET", "/", &from_anna).await.body(), "anna");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_login_at_an_auth_url_admits_nobody_else() {
     let fixture = Fixture::start().await;
     let auth_port = Arc::new(Intranet::default()).listen().await;

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 
 use crate::harness::{Fixture, listen, read_head, send, until};
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_connection_is_reused_only_within_its_limits() {
     for (fields, announced, expected) in [
         (json!({}), 60, 1),
@@ -47,7 +47,7 @@ async fn a_connection_is_reused_only_within_its_limits() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_full_http2_connection_is_joined_by_another() {
     let (fixture, connections, streams) = (one_worker().await, counter(), counter());
     let counters = (connections.clone(), streams.clone());
@@ -73,7 +73,7 @@ async fn a_full_http2_connection_is_joined_by_another() {
     assert_eq!(connections.load(Relaxed), 4);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_refused_stream_is_sent_again_and_a_failed_one_is_not() {
     let fixture = one_worker().await;
     let port = listen(|stream| async move {

@@ -14,7 +14,7 @@ use crate::harness::{
     Backend, Fixture, dead_port, header, listen, read_head, reply, send, until, until_async,
 };
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_dead_backend_fails_no_request_and_is_ejected() {
     let fixture = Fixture::start().await;
     let (alive, (_socket, dead)) = (Backend::named("a").await, dead_port());
@@ -30,7 +30,7 @@ async fn a_dead_backend_fails_no_request_and_is_ejected() {
     assert_eq!((fixture.metric("retries_total"), fixture.metric("ejections_total")), (5, 1));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn only_idempotent_requests_are_sent_twice() {
     let fixture = Fixture::start().await;
     let healthy = Backend::named("a").await;
@@ -51,7 +51,7 @@ async fn only_idempotent_requests_are_sent_twice() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_silent_backend_is_hedged_or_timed_out() {
     let fixture = Fixture::start().await;
     let silent = Backend::start(|_| pending()).await;
@@ -74,7 +74,7 @@ async fn a_silent_backend_is_hedged_or_timed_out() {
     assert!(fixture.metric("retries_total") >= 1);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_retry_at_an_ejected_backend_hides_no_error_from_the_client_or_the_breaker() {
     let fixture = Fixture::start().await;
     let backend = Backend::start(|request| {
@@ -98,7 +98,7 @@ async fn a_retry_at_an_ejected_backend_hides_no_error_from_the_client_or_the_bre
     assert_eq!(fixture.metric("breaker_state"), 2);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_breaker_opens_probes_and_closes() {
     let fixture = Fixture::start().await;
     let status = Arc::new(AtomicU16::new(500));
@@ -121,7 +121,7 @@ async fn the_breaker_opens_probes_and_closes() {
     assert_eq!((backend.count(), fixture.metric("breaker_state")), (5, 0));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_request_outlives_its_backends_deregistration_its_route_and_a_drain() {
     let fixture = Fixture::start().await;
     let release = Arc::new(Notify::new());
@@ -151,7 +151,7 @@ async fn a_request_outlives_its_backends_deregistration_its_route_and_a_drain() 
     stopping.await.unwrap();
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_stalled_upload_is_the_clients_fault() {
     let fixture = Fixture::start().await;
     fixture.register(Backend::named("a").await.port).await;
@@ -162,7 +162,7 @@ async fn a_stalled_upload_is_the_clients_fault() {
     assert_eq!(fixture.metric("breaker_state"), 0);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_malformed_or_cut_response_never_looks_complete() {
     let fixture = Fixture::start().await;
     let port = listen(|mut stream| async move {
@@ -183,7 +183,7 @@ async fn a_malformed_or_cut_response_never_looks_complete() {
     assert!(!fixture.raw("GET /cut HTTP/1.1\r\nHost: a\r\n\r\n").await.ends_with("0\r\n\r\n"));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_backend_that_dies_within_a_small_response_fails_no_idempotent_request() {
     let fixture = Fixture::start().await;
     let dying = listen(|mut stream| async move {
@@ -199,7 +199,7 @@ async fn a_backend_that_dies_within_a_small_response_fails_no_idempotent_request
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_small_response_that_pauses_is_streamed() {
     let fixture = Fixture::start().await;
     let pausing = listen(|mut stream| async move {

@@ -7,7 +7,7 @@ use tokio::net::UnixListener;
 
 use crate::harness::{Backend, Fixture, header, reply, send_for_bytes, serve_http};
 
-#[tokio::test]
+#[sim_test::test]
 async fn files_have_types_validators_and_ranges() {
     let fixture = Fixture::start().await;
     let large = "0123456789".repeat(100_000);
@@ -45,7 +45,7 @@ async fn files_have_types_validators_and_ranges() {
     assert_eq!(fixture.get("/a.css").await.body(), "changed");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn no_file_outside_the_root_or_the_allowed_directories_is_served() {
     let fixture = Fixture::start().await;
     let (inside, beside) = (fixture.file("site/a", "a"), fixture.file("secret", "secret"));
@@ -84,7 +84,7 @@ async fn no_file_outside_the_root_or_the_allowed_directories_is_served() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn try_files_falls_back_to_a_page_or_a_route() {
     let (fixture, backend) = (Fixture::start().await, Backend::named("app").await);
     fixture.file("spa/index.html", "spa");
@@ -104,7 +104,7 @@ async fn try_files_falls_back_to_a_page_or_a_route() {
     );
 }
 
-#[tokio::test]
+#[sim_test::test(real)]
 async fn a_unix_socket_is_a_backend_only_in_an_allowed_directory() {
     let fixture = Fixture::start().await;
     fixture.file("index.html", "");
@@ -122,7 +122,7 @@ async fn a_unix_socket_is_a_backend_only_in_an_allowed_directory() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_link_may_lead_into_another_allowed_directory() {
     let (shared, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let passwords = other.path().join("passwords");
@@ -145,7 +145,7 @@ async fn a_link_may_lead_into_another_allowed_directory() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn responses_without_the_whole_body_have_the_headers_of_the_compressed_one() {
     let fixture = Fixture::start().await;
     fixture.file("a.css", &"a".repeat(1_000));

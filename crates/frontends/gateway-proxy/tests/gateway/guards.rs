@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::harness::{Backend, Fixture, header, send};
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_rewrite_decodes_nothing_again() {
     let (fixture, backend) = (Fixture::start().await, Backend::named("app").await);
     fixture.register(backend.port).await;
@@ -24,7 +24,7 @@ async fn a_rewrite_decodes_nothing_again() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_rewritten_path_that_could_be_read_as_a_guarded_one_is_refused() {
     let (fixture, backend) = (Fixture::start().await, Backend::named("app").await);
     fixture.register(backend.port).await;
@@ -35,7 +35,7 @@ async fn a_rewritten_path_that_could_be_read_as_a_guarded_one_is_refused() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn no_odd_byte_takes_a_path_past_an_expression() {
     let (fixture, backend) = (Fixture::start().await, Backend::named("app").await);
     fixture.register(backend.port).await;
@@ -46,7 +46,7 @@ async fn no_odd_byte_takes_a_path_past_an_expression() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_odd_host_reaches_no_other_sites_files() {
     let fixture = Fixture::start().await;
     fixture.file("sites/staff.test/a", "staff");
@@ -64,7 +64,7 @@ async fn an_odd_host_reaches_no_other_sites_files() {
     assert!(fixture.raw("GET /a HTTP/1.0\r\n\r\n").await.ends_with("nameless"));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_route_can_be_bound_to_one_address_family() {
     let fixture = Fixture::start().await;
     for (family, status) in [("ipv4", 200), ("ipv6", 404)] {
@@ -74,7 +74,7 @@ async fn a_route_can_be_bound_to_one_address_family() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn with_its_defaults_a_route_reads_a_request_as_nginx_does() {
     let (fixture, backend) = (Fixture::start().await, Backend::named("app").await);
     fixture.register(backend.port).await;
@@ -101,7 +101,7 @@ async fn with_its_defaults_a_route_reads_a_request_as_nginx_does() {
     );
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_trusted_proxy_names_the_client_for_rules_and_address_lists() {
     let fixture = Fixture::start().await;
     fixture.file("index.html", "");
@@ -115,7 +115,7 @@ async fn a_trusted_proxy_names_the_client_for_rules_and_address_lists() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_rule_can_test_for_a_file() {
     let fixture = Fixture::start().await;
     fixture.file("site/d/a", "");
@@ -140,7 +140,7 @@ async fn a_rule_can_test_for_a_file() {
     assert_eq!(fixture.get("/").await.status(), 500);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn only_a_template_chooses_the_host_of_a_redirect() {
     let fixture = Fixture::start().await;
     fixture.route(json!({ "path": "/docs", "match": "prefix", "redirect": "https://docs.test$rest" })).await;
@@ -164,7 +164,7 @@ async fn only_a_template_chooses_the_host_of_a_redirect() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn no_spelling_of_a_header_that_the_gateway_vouches_for_reaches_a_backend() {
     let (fixture, backend, service) =
         (Fixture::start().await, Backend::named("app").await, Backend::named("yes").await);

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 use crate::harness::{Backend, Fixture, header, metric, reply, send, start_gateway, until};
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_local_rate_limit_counts_each_key_and_survives_other_changes() {
     let fixture = Fixture::start().await;
     fixture.register(Backend::named("a").await.port).await;
@@ -24,7 +24,7 @@ async fn a_local_rate_limit_counts_each_key_and_survives_other_changes() {
     assert!((1_700..=1_800).contains(&header(refused.headers(), "retry-after").parse::<u32>().unwrap()));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn two_gateways_share_a_cluster_wide_rate_limit() {
     let fixture = Fixture::start().await;
     let backend = Backend::named("a").await;
@@ -40,7 +40,7 @@ async fn two_gateways_share_a_cluster_wide_rate_limit() {
     assert_eq!(backend.count(), 5);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_hung_service_fills_only_its_own_slots() {
     let fixture = Fixture::start().await;
     let hung = Backend::start(|_| pending()).await;
@@ -59,7 +59,7 @@ async fn a_hung_service_fills_only_its_own_slots() {
     until(|| fixture.metric("requests_in_flight") == 0).await;
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_idempotency_key_is_forwarded_once_and_then_replayed() {
     let fixture = Fixture::start().await;
     let backend = Backend::start(|_| async { reply(201, &[("location", "/orders/7")], "made") }).await;
@@ -86,7 +86,7 @@ async fn an_idempotency_key_is_forwarded_once_and_then_replayed() {
     assert_eq!(backend.count(), 2);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_keyed_request_goes_on_when_its_client_leaves() {
     let fixture = Fixture::start().await;
     let release = Arc::new(Notify::new());

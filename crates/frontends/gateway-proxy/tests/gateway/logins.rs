@@ -9,7 +9,7 @@ const RIGHT: (&str, &str) = ("authorization", "Basic YW5uOnNlY3JldA==");
 const WRONG: (&str, &str) = ("authorization", "Basic YW5uOndyb25n");
 const USER: &str = "ann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=";
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_password_is_checked_against_the_file_as_it_is_now() {
     let (fixture, backend) = (Fixture::start().await, Backend::named("app").await);
     fixture.register(backend.port).await;
@@ -37,7 +37,7 @@ async fn a_password_is_checked_against_the_file_as_it_is_now() {
     assert_eq!(fixture.send("GET", "/", &[RIGHT], "").await.status(), 200);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn forward_authentication_renews_cookies_and_redirects_to_the_login() {
     let (fixture, backend) = (Fixture::start().await, Backend::named("app").await);
     let service = Backend::start(|request| {
@@ -76,7 +76,7 @@ async fn forward_authentication_renews_cookies_and_redirects_to_the_login() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_auth_path_is_asked_again_after_an_internal_redirect() {
     let (fixture, service) = (Fixture::start().await, Backend::named("yes").await);
     fixture.file("index.html", "home");
@@ -89,7 +89,7 @@ async fn an_auth_path_is_asked_again_after_an_internal_redirect() {
     assert_eq!((service.count(), service.last().uri().query()), (2, Some("page=/index.html")));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_page_for_a_cookie_is_shared_only_if_it_is_public() {
     let fixture = Fixture::start().await;
     let backend = Backend::start(|request| {

@@ -12,7 +12,7 @@ use crate::harness::{Backend, Fixture, header, read_head, reply};
 const LAST: &str = "GET /last HTTP/1.1\r\nHost: b.test\r\nConnection: close\r\n\r\n";
 const FIRST: &str = "GET / HTTP/1.1\r\nHost: a.test\r\n\r\n";
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_next_request_is_served_however_much_of_it_came_with_the_first() {
     let (fixture, backend) = start(0).await;
     for (early, late) in [0, 1, 25, LAST.len()].map(|at| LAST.split_at(at)) {
@@ -24,7 +24,7 @@ async fn the_next_request_is_served_however_much_of_it_came_with_the_first() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_body_of_a_refused_request_is_not_taken_for_a_request() {
     let (fixture, backend) = start(0).await;
     let refused = format!("POST / HTTP/1.1\r\nHost: unknown\r\nContent-Length: {}\r\n\r\n", FIRST.len());
@@ -32,7 +32,7 @@ async fn the_body_of_a_refused_request_is_not_taken_for_a_request() {
     assert_eq!((backend.count(), backend.last().uri().path()), (1, "/last"));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_client_that_reads_late_gets_every_byte() {
     for (bytes, count) in [(6 << 20, 1), (3000, 2000)] {
         let (fixture, _backend) = start(bytes).await;
@@ -45,7 +45,7 @@ async fn a_client_that_reads_late_gets_every_byte() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_parked_connection_does_not_delay_a_drain() {
     let (fixture, _backend) = start(0).await;
     let stream = exchange(&fixture, FIRST, 200).await;

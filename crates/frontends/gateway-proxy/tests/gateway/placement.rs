@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::harness::{Backend, Fixture, header, metric, send, start_gateway, until};
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_bound_route_is_served_only_where_it_is_bound() {
     let (fixture, dir) = (Fixture::start().await, tempfile::tempdir().unwrap());
     let (inner, address) =
@@ -33,7 +33,7 @@ async fn a_bound_route_is_served_only_where_it_is_bound() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_host_with_routes_of_its_own_does_not_fall_through_to_a_wildcard() {
     for (falls_back, status) in [(false, 404), (true, 200)] {
         let fixture = Fixture::start_with(|config| config.web.wildcard_fallback = falls_back).await;
@@ -44,7 +44,7 @@ async fn a_host_with_routes_of_its_own_does_not_fall_through_to_a_wildcard() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_drained_fixed_backend_or_service_keeps_only_its_sessions() {
     let fixture = Fixture::start().await;
     let mut addresses = Vec::new();
@@ -70,7 +70,7 @@ async fn a_drained_fixed_backend_or_service_keeps_only_its_sessions() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_cookie_keeps_a_client_with_its_backend_until_that_leaves() {
     let fixture = Fixture::start().await;
     let backends = [("a", Backend::named("a").await), ("b", Backend::named("b").await)];

@@ -19,7 +19,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::harness::{Backend, Fixture, dead_port, header, listen, read_head, reply, serve_http};
 
-#[tokio::test]
+#[sim_test::test]
 async fn ids_reach_the_backend_the_answer_and_the_access_log() {
     let log = tempfile::NamedTempFile::new().unwrap();
     let fixture =
@@ -41,7 +41,7 @@ async fn ids_reach_the_backend_the_answer_and_the_access_log() {
     assert_eq!([&line["path"], &line["route"], &line["status"]], [&json!("/p"), &json!("web"), &json!(200)]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn hop_by_hop_headers_stop_here_and_forwarding_headers_need_trust() {
     for (trusted, expected_for, expected_proto) in
         [("", "127.0.0.1", "http"), ("127.0.0.1", "192.0.2.1, 127.0.0.1", "https")]
@@ -70,7 +70,7 @@ async fn hop_by_hop_headers_stop_here_and_forwarding_headers_need_trust() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn ambiguous_and_oversized_requests_reach_no_backend() {
     let fixture = Fixture::start().await;
     let backend = Backend::named("a").await;
@@ -96,7 +96,7 @@ async fn ambiguous_and_oversized_requests_reach_no_backend() {
     assert!(fixture.raw("GET / HTTP/1.0\r\n\r\n").await.ends_with("\r\n\r\na"));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_grpc_call_keeps_its_trailers_and_a_refusal_is_a_grpc_status() {
     let fixture = Fixture::start().await;
     let echo = |request: Request<Incoming>| async move {
@@ -123,7 +123,7 @@ async fn a_grpc_call_keeps_its_trailers_and_a_refusal_is_a_grpc_status() {
     assert_eq!(refused.to_bytes(), "", "the refusal of a HEAD has no body");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn tls_is_spoken_on_both_sides_and_backends_are_verified() {
     let authority = Authority::new();
     let options = |name| tls::Options {
@@ -168,7 +168,7 @@ async fn tls_is_spoken_on_both_sides_and_backends_are_verified() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_websocket_is_tunnelled_only_after_the_backends_101() {
     let fixture = Fixture::start().await;
     let port = listen(|mut stream| async move {
@@ -206,7 +206,7 @@ async fn a_websocket_is_tunnelled_only_after_the_backends_101() {
     assert_eq!(half_close(stream, "frames").await, "hello frames");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_tcp_route_passes_on_bytes_and_half_closes() {
     let fixture = Fixture::start_with(|config| config.listeners[0].tcp_route = Some("web".to_owned())).await;
     let (_socket, dead) = dead_port();

@@ -6,7 +6,7 @@ use tokio::net::TcpStream;
 
 use crate::harness::{Backend, Fixture, dead_port, listen, read_head, reply};
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_open_breaker_closes_when_the_instances_change() {
     let (fixture, (_socket, dead)) = (Fixture::start().await, dead_port());
     fixture.register(dead).await;
@@ -19,7 +19,7 @@ async fn an_open_breaker_closes_when_the_instances_change() {
     assert_eq!(fixture.get("/").await.body(), "new");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn ejection_can_count_failed_connections_alone() {
     for (counted, ejections) in [("unreachable", 0), ("errors", 1)] {
         let fixture = Fixture::start().await;
@@ -37,7 +37,7 @@ async fn ejection_can_count_failed_connections_alone() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn any_upgrade_is_tunnelled_and_can_end_with_its_backends_registration() {
     let fixture = Fixture::start().await;
     let port = listen(|mut stream| async move {
@@ -70,7 +70,7 @@ async fn any_upgrade_is_tunnelled_and_can_end_with_its_backends_registration() {
     assert!(client.read_u8().await.is_err());
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_draining_gateway_answers_a_kept_connection_and_then_closes_it() {
     let mut fixture = Fixture::start().await;
     fixture.route(json!({ "match": "prefix", "rules": "return 204" })).await;

@@ -13,7 +13,7 @@ use serving::http::full_body;
 
 use crate::harness::{Backend, Down, Fixture, dead_port, metric, send, start_gateway};
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_most_specific_host_and_then_the_longest_path_wins() {
     let fixture = Fixture::start().await;
     for (name, host, path) in [
@@ -40,7 +40,7 @@ async fn the_most_specific_host_and_then_the_longest_path_wins() {
     assert_eq!(fixture.send("GET", "/x/%2e%2e/api", &[("host", "a.test")], "").await.status(), 400);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_refused_change_leaves_every_route_in_force() {
     let fixture = Fixture::start().await;
     fixture.register(Backend::named("a").await.port).await;
@@ -60,7 +60,7 @@ async fn a_refused_change_leaves_every_route_in_force() {
     assert_eq!(fixture.get("/").await.body(), "a");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn routes_and_the_feed_need_rights_once_authentication_is_on() {
     let fixture = Fixture::start().await;
     fixture.cluster.enable_authentication("ann", "/althing/routes/ann-").await;
@@ -91,7 +91,7 @@ async fn routes_and_the_feed_need_rights_once_authentication_is_on() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_local_zone_is_preferred_until_it_fails() {
     let fixture = Fixture::start_with(|config| config.zone = Some("near".to_owned())).await;
     let (near, far) = (Backend::named("near").await, Backend::named("far").await);
@@ -107,7 +107,7 @@ async fn the_local_zone_is_preferred_until_it_fails() {
     assert_eq!(answers(&fixture, 10).await, BTreeSet::from(["far".to_owned()]));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_hash_policy_keeps_a_key_with_one_backend() {
     let fixture = Fixture::start().await;
     for name in ["a", "b", "c"] {
@@ -126,7 +126,7 @@ async fn a_hash_policy_keeps_a_key_with_one_backend() {
     assert!(owners.len() > 1);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn writes_and_the_writers_reads_go_to_the_primary() {
     let fixture = Fixture::start().await;
     let replica = Backend::named("replica").await;
@@ -144,7 +144,7 @@ async fn writes_and_the_writers_reads_go_to_the_primary() {
     assert_eq!(fixture.send("GET", "/", &[("user", "b")], "").await.body(), "primary");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_gateway_restarts_from_its_snapshot_without_the_store() {
     let fixture = Fixture::start().await;
     fixture.register(Backend::named("a").await.port).await;
@@ -159,7 +159,7 @@ async fn a_gateway_restarts_from_its_snapshot_without_the_store() {
     assert_eq!(metric(&gateway, "store_connected"), 0);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_backend_outside_allow_outbound_is_never_contacted() {
     let fixture =
         Fixture::start_with(|config| config.outbound = service_kit::Outbound::new(Default::default())).await;
@@ -178,7 +178,7 @@ async fn answers(fixture: &Fixture, count: usize) -> BTreeSet<String> {
     bodies
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn one_step_can_remove_a_route_and_give_its_place_to_another() {
     let fixture = Fixture::start().await;
     fixture.route(json!({ "name": "old" })).await;
@@ -196,7 +196,7 @@ async fn one_step_can_remove_a_route_and_give_its_place_to_another() {
     );
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_access_log_names_the_user_the_agent_and_the_referrer() {
     let log = tempfile::NamedTempFile::new().unwrap();
     let fixture = Fixture::start_with(|config| {

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::harness::{Backend, Fixture, dead_port, header, reply};
 
-#[tokio::test]
+#[sim_test::test]
 async fn exact_paths_win_over_final_prefixes_expressions_and_prefixes() {
     let fixture = Fixture::start().await;
     for (name, mut route) in [
@@ -31,7 +31,7 @@ async fn exact_paths_win_over_final_prefixes_expressions_and_prefixes() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn each_of_many_paths_of_one_length_finds_its_own_route() {
     let fixture = Fixture::start().await;
     let paths = ["/cc", "/Bb", "/aa", "/bb", "/_b", "/Zz", "/b", "/"];
@@ -49,7 +49,7 @@ async fn each_of_many_paths_of_one_length_finds_its_own_route() {
     assert_eq!([fixture.get("/dd").await.status(), fixture.get("/DD").await.status()], [403, 400]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn rules_rewrite_redirect_and_answer() {
     let (fixture, backend) = (Fixture::start().await, Backend::named("app").await);
     fixture.register(backend.port).await;
@@ -70,7 +70,7 @@ async fn rules_rewrite_redirect_and_answer() {
     assert_eq!(fixture.get("/loop").await.status(), 500);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_rewritten_path_passes_the_access_rules_of_its_new_route() {
     let (fixture, backend) = (Fixture::start().await, Backend::named("app").await);
     fixture.register(backend.port).await;
@@ -79,7 +79,7 @@ async fn a_rewritten_path_passes_the_access_rules_of_its_new_route() {
     assert_eq!([fixture.get("/go/admin").await.status(), fixture.get("/go/open").await.status()], [403, 200]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn error_pages_replace_the_gateways_errors_and_if_asked_the_backends() {
     let fixture = Fixture::start().await;
     let (backend, (_socket, dead)) =
@@ -100,7 +100,7 @@ async fn error_pages_replace_the_gateways_errors_and_if_asked_the_backends() {
     assert_eq!(fixture.get("/errors/down.html").await.status(), 404);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn locations_and_cookies_of_a_backend_are_rewritten() {
     let fixture = Fixture::start().await;
     let headers =
@@ -115,7 +115,7 @@ async fn locations_and_cookies_of_a_backend_are_rewritten() {
     assert_eq!(header(response.headers(), "set-cookie"), "s=1; Path=/shop/; Domain=.web.test; HttpOnly");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_backend_can_have_an_internal_file_sent() {
     let fixture = Fixture::start().await;
     let headers = [
@@ -138,7 +138,7 @@ async fn a_backend_can_have_an_internal_file_sent() {
     assert_eq!(fixture.get("/private/report.txt").await.status(), 404);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_fixed_answer_obeys_preconditions() {
     let fixture = Fixture::start().await;
     fixture.route(json!({ "match": "prefix", "rules": "return 200 ok" })).await;
@@ -149,7 +149,7 @@ async fn a_fixed_answer_obeys_preconditions() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_status_444_closes_the_connection_without_a_response() {
     let fixture = Fixture::start().await;
     fixture.route(json!({ "match": "prefix", "rules": "return 444" })).await;
@@ -158,7 +158,7 @@ async fn the_status_444_closes_the_connection_without_a_response() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_rewrite_that_loses_the_first_slash_reaches_no_backend() {
     let (fixture, backend) = (Fixture::start().await, Backend::named("app").await);
     fixture.register(backend.port).await;

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use crate::harness::{Backend, Fixture, dead_port, header, listen, reply, send_for_bytes};
 use crate::protocols::{echo_after_end, half_close};
 
-#[tokio::test]
+#[sim_test::test]
 async fn redirects_keep_the_path_and_stay_on_their_host() {
     let fixture = Fixture::start().await;
     for (fields, path, expected) in [
@@ -29,7 +29,7 @@ async fn redirects_keep_the_path_and_stay_on_their_host() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_prefix_and_headers_are_rewritten() {
     let fixture = Fixture::start().await;
     let backend = Backend::start(|_| async { reply(200, &[("server", "x"), ("link", "old")], "") }).await;
@@ -49,7 +49,7 @@ async fn the_prefix_and_headers_are_rewritten() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_body_over_the_limit_is_refused_however_it_is_framed() {
     let fixture = Fixture::start().await;
     fixture.register(Backend::named("a").await.port).await;
@@ -66,7 +66,7 @@ async fn a_body_over_the_limit_is_refused_however_it_is_framed() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn text_is_compressed_for_clients_that_take_it() {
     let fixture = Fixture::start().await;
     let text = || (0..40_000).map(|number| number.to_string()).collect::<String>();
@@ -103,7 +103,7 @@ async fn text_is_compressed_for_clients_that_take_it() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_request_passes_only_if_the_authentication_service_agrees() {
     let fixture = Fixture::start().await;
     let backend = Backend::start(|request| {
@@ -134,7 +134,7 @@ async fn a_request_passes_only_if_the_authentication_service_agrees() {
     assert_eq!((fixture.get("/").await.status().as_u16(), backend.count()), (503, 3));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_split_follows_its_weights_and_passes_over_an_empty_service() {
     let fixture = Fixture::start().await;
     let backends = [Backend::named("a").await, Backend::named("b").await];
@@ -150,7 +150,7 @@ async fn a_split_follows_its_weights_and_passes_over_an_empty_service() {
     assert_eq!(fixture.send("POST", "/", &[], "x").await.body(), "b");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_empty_service_in_a_split_does_not_hide_an_open_breaker() {
     let fixture = Fixture::start().await;
     let backend = Backend::start(|_| async { reply(500, &[], "") }).await;
@@ -163,7 +163,7 @@ async fn an_empty_service_in_a_split_does_not_hide_an_open_breaker() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_missing_primary_does_not_hide_that_the_replicas_are_unreachable() {
     let fixture = Fixture::start().await;
     let (_socket, dead) = dead_port();
@@ -173,7 +173,7 @@ async fn a_missing_primary_does_not_hide_that_the_replicas_are_unreachable() {
     assert!(refused.body().contains("unreachable"), "{}", refused.body());
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_proxy_header_names_the_client_only_if_its_sender_is_listed() {
     let request = |client| format!("PROXY TCP4 {client} 192.0.2.9 1 80\r\nGET / HTTP/1.0\r\n\r\n");
     assert!(Fixture::start().await.raw(&request("192.0.2.1")).await.contains(" 400 "));
@@ -189,7 +189,7 @@ async fn a_proxy_header_names_the_client_only_if_its_sender_is_listed() {
     assert_eq!(fixture.raw("GET / HTTP/1.0\r\n\r\n").await, "");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_tcp_route_passes_the_client_on_in_either_version() {
     const V2: &str = "\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\x7f\0\0\x05\x7f\0\0\x06\0\x07\0\x08";
     let fixture = Fixture::start_with(|config| {

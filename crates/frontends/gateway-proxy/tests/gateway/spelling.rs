@@ -5,7 +5,7 @@ use tokio::io::AsyncWriteExt;
 
 use crate::harness::{Fixture, listen, read_head};
 
-#[tokio::test]
+#[sim_test::test]
 async fn only_a_route_with_the_defaults_of_nginx_keeps_the_case_of_names() {
     let fixture =
         start("HTTP/1.1 200 OK\r\nX-SessionID: 1\r\nx-a: 1\r\nX-A: 2\r\nCache-Control: max-age=999").await;
@@ -29,7 +29,7 @@ async fn only_a_route_with_the_defaults_of_nginx_keeps_the_case_of_names() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn only_a_route_with_the_defaults_of_nginx_takes_a_sloppy_response() {
     let fixture = start("HTTP/1.1  200 OK\r\nBare\r\nA[0]: 1\r\nSet-Cookie: a=\x01b").await;
     for (defaults, expected) in

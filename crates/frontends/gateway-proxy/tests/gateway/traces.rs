@@ -7,7 +7,7 @@ use trace_spans::{Context, Reason, Trace};
 
 use crate::harness::{Backend, Fixture, dead_port, header, until};
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_retry_is_a_span_of_its_own_and_keeps_the_trace() {
     let fixture = Fixture::start().await;
     let (alive, (_socket, dead)) = (Backend::named("a").await, dead_port());
@@ -21,7 +21,7 @@ async fn a_retry_is_a_span_of_its_own_and_keeps_the_trace() {
     assert_eq!([request, first, second].map(|span| span.error.is_some()), [false, true, false]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_loser_of_a_hedge_is_not_on_the_critical_path() {
     let fixture = Fixture::start().await;
     let (alive, silent) = (Backend::named("a").await, Backend::start(|_| pending()).await);

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::fixture::{CLIENT_ADDRESS, column, start};
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_blocking_query_is_woken_only_by_its_own_service() {
     let (_cluster, api) = start().await;
     api.register(json!({ "Name": "web", "Check": { "TTL": "1h", "Status": "passing" } })).await;
@@ -20,7 +20,7 @@ async fn a_blocking_query_is_woken_only_by_its_own_service() {
     assert_eq!(woken.body, json!([]));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_member_that_restarts_does_not_hide_a_deregistration() {
     let (mut cluster, api) = start().await;
     for id in ["a", "b"] {
@@ -35,7 +35,7 @@ async fn a_member_that_restarts_does_not_hide_a_deregistration() {
     assert_eq!(column(&answer.body, "/Service/ID"), ["a"]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_instance_without_an_address_gets_its_clients() {
     let (_cluster, api) = start().await;
     api.register(
@@ -51,7 +51,7 @@ async fn an_instance_without_an_address_gets_its_clients() {
     assert_eq!(groups[0]["labels"]["__meta_althing_metadata_git_sha"], "1");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_bad_registration_names_its_field_and_leaves_the_old_one() {
     let (_cluster, api) = start().await;
     api.register(json!({ "Name": "web", "Port": 80 })).await;
@@ -84,7 +84,7 @@ async fn a_bad_registration_names_its_field_and_leaves_the_old_one() {
     assert_eq!(api.get("/v1/agent/service/web").await.body["Port"], 80);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn requests_outside_the_api_get_consuls_status_codes() {
     let (cluster, api) = start().await;
     let strict = crate::fixture::Api::of_strict_member(&cluster);
@@ -123,7 +123,7 @@ async fn requests_outside_the_api_get_consuls_status_codes() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn concurrent_changes_leave_no_check_without_its_instance() {
     let (_cluster, api) = start().await;
     for round in 0..10 {

@@ -13,7 +13,7 @@ const CROWD: usize = 10;
 /// Enough for their answers to be rendered on another thread.
 const INSTANCES: usize = 40;
 
-#[tokio::test]
+#[sim_test::test]
 async fn watchers_of_a_service_share_one_rendering_of_each_change() {
     let (_cluster, api) = start().await;
     join_all((0..INSTANCES).map(|node| register(&api, node, "passing"))).await;
@@ -35,7 +35,7 @@ async fn watchers_of_a_service_share_one_rendering_of_each_change() {
     assert_eq!(api.get("/v1/health/service/web?tag=none").await.body, json!([]));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn every_listing_is_rendered_once_for_a_crowd_and_again_after_a_change() {
     let (_cluster, api) = start().await;
     for name in ["first", "second"] {
@@ -74,7 +74,7 @@ async fn every_listing_is_rendered_once_for_a_crowd_and_again_after_a_change() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_listing_is_shared_only_among_equal_rights() {
     let (cluster, anybody) = start().await;
     anybody.put("/v1/kv/own", json!(1)).await;
@@ -89,7 +89,7 @@ async fn a_listing_is_shared_only_among_equal_rights() {
     assert_eq!(renderings(&alice), 2);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn idle_queries_end_when_their_callers_lose_access() {
     let (cluster, api) = start().await;
     let path = format!("/v1/kv/quiet?index={}", u32::MAX);

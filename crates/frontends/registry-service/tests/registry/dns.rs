@@ -60,7 +60,7 @@ fn sorted(records: &[Record]) -> Vec<String> {
     data
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn names_resolve_to_the_instances_that_are_not_critical() {
     let (_cluster, api) = start().await;
     let weights = json!({ "Passing": 5, "Warning": 2 });
@@ -105,7 +105,7 @@ async fn names_resolve_to_the_instances_that_are_not_critical() {
     assert_eq!(sorted(&srv.additionals), ["127.0.0.2", "::1"]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_response_fits_its_transport() {
     let (_cluster, api) = start().await;
     for number in 1..=80 {
@@ -130,7 +130,7 @@ async fn a_response_fits_its_transport() {
     assert_eq!(resolver.over_udp(&srv(None)[..20]).await.metadata.response_code, ResponseCode::FormErr);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_domain_of_ones_own_has_aliases_and_reverse_names() {
     let cluster = service_kit::testing::TestCluster::start().await;
     let api = Api::of_member_named(
@@ -164,7 +164,7 @@ async fn a_domain_of_ones_own_has_aliases_and_reverse_names() {
 }
 
 #[cfg(target_os = "linux")]
-#[tokio::test]
+#[sim_test::test(real)]
 async fn a_wildcard_socket_answers_from_the_address_asked() {
     let (_cluster, api) = start().await;
     let server = UdpSocket::bind("0.0.0.0:0").await.unwrap();

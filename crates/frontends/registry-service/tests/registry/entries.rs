@@ -13,7 +13,7 @@ fn operation(verb: &str, key: &str) -> Value {
     json!({ "KV": { "Verb": verb, "Key": key, "Value": "MQ==" } })
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn one_of_many_sessions_gets_a_lock() {
     let (_cluster, api) = start().await;
     let sessions = join_all((0..8).map(|_| api.session(json!({})))).await;
@@ -22,7 +22,7 @@ async fn one_of_many_sessions_gets_a_lock() {
     assert_eq!(api.get("/v1/kv/lock").await.body[0]["LockIndex"], 1);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn plain_writes_keep_a_concurrent_lock_and_replace_a_row_of_an_earlier_release() {
     let (cluster, api) = start().await;
     let session = api.session(json!({})).await;
@@ -39,7 +39,7 @@ async fn plain_writes_keep_a_concurrent_lock_and_replace_a_row_of_an_earlier_rel
     assert_eq!((&entry["LockIndex"], &entry["Session"]), (&json!(5), &json!(session)));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn concurrent_compare_and_set_loses_no_increment() {
     let (_cluster, api) = start().await;
     api.put("/v1/kv/counter", json!(0)).await;
@@ -56,7 +56,7 @@ async fn concurrent_compare_and_set_loses_no_increment() {
     assert_eq!(api.get("/v1/kv/counter?raw").await.body, 8);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_failing_check_ends_its_session_and_delays_the_lock() {
     let (_cluster, api) = start().await;
     api.put("/v1/agent/check/register", json!({ "Name": "alive", "TTL": "1h", "Status": "passing" })).await;
@@ -71,7 +71,7 @@ async fn a_failing_check_ends_its_session_and_delays_the_lock() {
 }
 
 /// A member whose copy lags plans all its renewals on the same rows. Each must count, so none may depend on the one before.
-#[tokio::test]
+#[sim_test::test]
 async fn renewals_that_are_planned_together_all_restart_the_timer() {
     let (cluster, api) = start().await;
     let session = api.session(json!({ "TTL": "1h" })).await;
@@ -83,7 +83,7 @@ async fn renewals_that_are_planned_together_all_restart_the_timer() {
     assert_eq!(api.send("PUT", &path, "").await.status, 404);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_lock_is_free_again_after_its_delay() {
     let (_cluster, api) = start().await;
     let (holder, rival) = (api.session(json!({ "LockDelay": "50ms" })).await, api.session(json!({})).await);
@@ -98,7 +98,7 @@ async fn a_lock_is_free_again_after_its_delay() {
     panic!("the lock delay never ended");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_session_with_more_locks_than_fit_in_one_transaction_ends() {
     let (_cluster, api) = start().await;
     let session = api.session(json!({ "Behavior": "delete", "LockDelay": "0s" })).await;
@@ -111,7 +111,7 @@ async fn a_session_with_more_locks_than_fit_in_one_transaction_ends() {
     assert_eq!(api.get("/v1/session/list").await.body, json!([]));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_transaction_sees_its_own_writes_and_fails_as_a_whole() {
     let (_cluster, api) = start().await;
     api.put("/v1/txn", ["t/a", "t/b", "t/c", "u"].iter().map(|key| operation("set", key)).collect()).await;
@@ -125,7 +125,7 @@ async fn a_transaction_sees_its_own_writes_and_fails_as_a_whole() {
     assert_eq!(api.get("/v1/kv/?keys").await.body, json!(["t/b", "u"]));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_transaction_whose_results_are_too_large_changes_nothing() {
     let (_cluster, api) = start().await;
     assert_eq!(api.send("PUT", "/v1/kv/large", vec![b'x'; 300 << 10]).await.status, 200);
@@ -135,7 +135,7 @@ async fn a_transaction_whose_results_are_too_large_changes_nothing() {
     assert_eq!(api.get("/v1/kv/?keys").await.body, json!(["large"]));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_stored_session_expires_and_releases_its_stored_lock() {
     let (cluster, api) = start().await;
     api.get("/v1/session/list").await;
@@ -150,7 +150,7 @@ async fn a_stored_session_expires_and_releases_its_stored_lock() {
     assert_eq!(api.get("/v1/session/list").await.body, json!([]));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_session_that_is_renewed_only_in_the_leaders_memory_lives_until_that_stops() {
     let (cluster, api) = start().await;
     api.get("/v1/session/list").await;
@@ -168,7 +168,7 @@ async fn a_session_that_is_renewed_only_in_the_leaders_memory_lives_until_that_s
     assert!(!system.touch(key.into(), created).await);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_deletion_moves_only_the_indexes_of_its_own_key_and_prefixes() {
     let (_cluster, api) = start().await;
     api.put("/v1/txn", ["shop/a", "shop/b", "other"].iter().map(|key| operation("set", key)).collect()).await;
@@ -183,7 +183,7 @@ async fn a_deletion_moves_only_the_indexes_of_its_own_key_and_prefixes() {
     assert_eq!(woken.body, json!(["shop/a"]));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn strict_consul_cleans_a_path_unless_its_folder_exists_as_written() {
     let (cluster, by_default) = start().await;
     by_default.put("/v1/kv/old//a", json!(1)).await;

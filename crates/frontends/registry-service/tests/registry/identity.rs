@@ -10,7 +10,7 @@ const ID: &str = "aaaaaaaa-0000-0000-0000-000000000000";
 const REGISTER: &str = "/v1/catalog/register";
 const DEREGISTER: &str = "/v1/catalog/deregister";
 
-#[tokio::test]
+#[sim_test::test]
 async fn any_spelling_names_the_same_node_instance_and_check() {
     let (cluster, _) = start().await;
     let api = Api::of_strict_member(&cluster);
@@ -28,7 +28,7 @@ async fn any_spelling_names_the_same_node_instance_and_check() {
     assert!(nodes(&api).await.is_empty());
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn stored_rows_that_share_a_name_and_an_id_stay_apart() {
     let (cluster, by_default) = start().await;
     let strict = Api::of_strict_member(&cluster);
@@ -42,7 +42,7 @@ async fn stored_rows_that_share_a_name_and_an_id_stay_apart() {
     assert_eq!(nodes(&strict).await, ["db1"]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn concurrent_registrations_of_one_name_or_id_leave_one_node() {
     let (cluster, _) = start().await;
     let api = Api::of_strict_member(&cluster);
@@ -52,7 +52,7 @@ async fn concurrent_registrations_of_one_name_or_id_leave_one_node() {
     assert_eq!(nodes(&api).await.len(), 2);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn another_spelling_or_a_rename_needs_the_right_to_the_stored_name() {
     let (cluster, _) = start().await;
     let api = Api::of_strict_member(&cluster);

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use crate::agent::start_agent_with;
 use crate::fixture::{Api, column, start};
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_members_node_has_its_own_instances_and_sessions_until_the_member_drops_it() {
     let (mut cluster, member) = start().await;
     let (node, _disk) = start_node(&cluster, &member).await;
@@ -30,7 +30,7 @@ async fn a_members_node_has_its_own_instances_and_sessions_until_the_member_drop
     assert_eq!(column(&member.get("/v1/catalog/service/web").await.body, "/Node"), ["althing"]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_member_takes_an_agents_node_only_once_the_agent_is_dead() {
     let (cluster, member) = start().await;
     let (agent, _link) = start_agent_with(&cluster, &member, |_| {}).await;

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::fixture::{Api, start};
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_user_changes_only_the_services_that_their_role_covers() {
     let (cluster, anonymous) = start().await;
     anonymous.register(json!({ "Name": "db", "Check": { "TTL": "1h" } })).await;
@@ -41,7 +41,7 @@ async fn a_user_changes_only_the_services_that_their_role_covers() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_checks_credentials_are_hidden_from_users_that_run_no_checks() {
     let (cluster, anonymous) = start().await;
     let check = json!({ "HTTP": "http://127.0.0.1:1/", "Header": { "Token": ["secret"] }, "Body": "secret", "Interval": "1h" });
@@ -55,7 +55,7 @@ async fn a_checks_credentials_are_hidden_from_users_that_run_no_checks() {
     assert!(shown.contains("service:db") && !shown.contains("secret"), "{shown}");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_caller_is_refused_before_its_path_is_judged_and_may_log_in_by_query() {
     let (cluster, api) = start().await;
     api.put("/v1/kv/a%20b/c", json!(1)).await;

@@ -19,7 +19,7 @@ const KEY: &str = "/v1/kv/job";
 const NODES: &str = "/v1/catalog/nodes";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_member_that_is_cut_off_ends_all_but_stale_queries() {
     let (cluster, member) = start().await;
     member.put(KEY, json!(1)).await;
@@ -36,7 +36,7 @@ async fn a_member_that_is_cut_off_ends_all_but_stale_queries() {
     assert_eq!(stale.await.unwrap().body[0]["Value"], "Mg==");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_agent_ends_its_queries_while_its_member_is_cut_off() {
     let (cluster, member) = start().await;
     let (agent, _link, _tasks) = start_own_agent(&cluster, &member).await;
@@ -55,7 +55,7 @@ async fn an_agent_ends_its_queries_while_its_member_is_cut_off() {
     assert_eq!(stale.await.unwrap().status, 200);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_agent_ends_its_queries_while_its_link_is_silent() {
     let (cluster, member) = start().await;
     let (agent, link, _tasks) = start_own_agent(&cluster, &member).await;
@@ -74,7 +74,7 @@ async fn an_agent_ends_its_queries_while_its_link_is_silent() {
     tokio::time::timeout(TIMEOUT, waits_again).await.expect("the agent finds its member again");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_replaced_cluster_ends_every_query() {
     let (cluster, member) = start().await;
     let (agent, _link, _tasks) = start_own_agent(&cluster, &member).await;
@@ -90,7 +90,7 @@ async fn a_replaced_cluster_ends_every_query() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_stopping_agent_answers_queries_and_completes_registrations() {
     let (cluster, member) = start().await;
     let (agent, _link, mut tasks) = start_own_agent(&cluster, &member).await;
@@ -111,7 +111,7 @@ async fn a_stopping_agent_answers_queries_and_completes_registrations() {
     assert_eq!(member.get("/v1/catalog/service/web").await.body[0]["ServiceID"], "web");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_stopping_member_answers_queries_and_completes_writes() {
     let (mut cluster, member) = start().await;
     member.put(KEY, json!(1)).await;

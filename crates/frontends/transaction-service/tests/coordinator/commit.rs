@@ -6,7 +6,7 @@ use service_kit::ops;
 
 use crate::fixture::{Fixture, HANG, HOUR, calls, transaction, until};
 
-#[tokio::test]
+#[sim_test::test]
 async fn each_protocol_takes_every_service_through_its_phases() {
     for (protocol, steps) in
         [("2pc", &["prepare", "commit"][..]), ("3pc", &["can-commit", "pre-commit", "commit"])]
@@ -20,7 +20,7 @@ async fn each_protocol_takes_every_service_through_its_phases() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn one_no_aborts_all_and_a_retry_gets_the_same_answer() {
     let Fixture { client, services, .. } = &Fixture::start(HOUR).await;
     services.set("b/prepare", StatusCode::CONFLICT);
@@ -31,7 +31,7 @@ async fn one_no_aborts_all_and_a_retry_gets_the_same_answer() {
     assert_eq!(services.steps("a"), ["prepare", "abort"]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_id_runs_once_however_often_it_is_sent() {
     let mut fixture = Fixture::start(HOUR).await;
     let request = transaction("2pc", &["a"]);
@@ -45,7 +45,7 @@ async fn an_id_runs_once_however_often_it_is_sent() {
     fixture.client.refused("transactions", transaction("2pc", &["b"]), "id_reused").await;
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_missing_vote_or_a_silent_client_times_out() {
     let Fixture { client, services, .. } = &Fixture::start(HOUR).await;
     services.set("b/prepare", HANG);
@@ -59,7 +59,7 @@ async fn a_missing_vote_or_a_silent_client_times_out() {
     assert!(client.refused(&format!("{path}/commit"), json!({}), "aborted").await.contains("timed out"));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_step_by_step_transaction_ends_once() {
     let Fixture { client, services, .. } = &Fixture::start(HOUR).await;
     let (kept, dropped) = (client.begin(json!({})).await, client.begin(json!({})).await);
@@ -77,7 +77,7 @@ async fn a_step_by_step_transaction_ends_once() {
     assert!(services.steps("b").is_empty());
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_key_that_was_read_stays_locked_until_every_service_has_committed() {
     let Fixture { client, services, cluster, .. } = &Fixture::start(HOUR).await;
     services.set("a/commit", HANG);
@@ -94,7 +94,7 @@ async fn a_key_that_was_read_stays_locked_until_every_service_has_committed() {
     assert_eq!(prepared("default").await, 0);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn finished_records_expire_and_damaged_ones_stay() {
     let Fixture { client, services, cluster, .. } = &Fixture::start(Duration::from_millis(100)).await;
     services.set("b/commit", StatusCode::CONFLICT);
@@ -110,7 +110,7 @@ async fn finished_records_expire_and_damaged_ones_stay() {
     assert_eq!(rows.len(), 4, "only the epoch and the resources are left: {rows:?}");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_commit_can_begin_the_next_transaction_which_leaves_no_trace_if_it_is_not_used() {
     let Fixture { client, services, .. } = &Fixture::start(HOUR).await;
     let commit = async |path: &str| {
@@ -132,7 +132,7 @@ async fn a_commit_can_begin_the_next_transaction_which_leaves_no_trace_if_it_is_
     assert!(client.metrics().contains("outcome=\"aborted\"} 1\n"));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_guard_commits_only_for_the_holder_of_its_lock() {
     let Fixture { client, cluster, .. } = &Fixture::start(HOUR).await;
     let store = cluster.host.keyspace("default").unwrap();
@@ -155,7 +155,7 @@ async fn a_guard_commits_only_for_the_holder_of_its_lock() {
     assert_eq!(store.get("k").await.unwrap().unwrap().value, second.to_string());
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_lock_that_is_broken_aborts_its_active_and_preparing_transactions() {
     let Fixture { client, services, cluster, .. } = &Fixture::start(HOUR).await;
     let branches = cluster.host.branches("default").unwrap();

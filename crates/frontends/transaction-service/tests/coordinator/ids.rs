@@ -9,7 +9,7 @@ use crate::fixture::{Fixture, HOUR, calls, transaction, until};
 
 const BEGIN: &str = "transactions/begin";
 
-#[tokio::test]
+#[sim_test::test]
 async fn one_attempt_at_a_clients_id_commits() {
     let mut fixture = Fixture::start(HOUR).await;
     let own = || json!({ "id": "t" });
@@ -31,7 +31,7 @@ async fn one_attempt_at_a_clients_id_commits() {
     assert_eq!(fixture.client.get("transactions/t").await.1["state"], "committed");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_clients_id_expires_with_its_transaction() {
     let fixture = Fixture::start(Duration::from_millis(100)).await;
     for _ in 0..2 {
@@ -42,7 +42,7 @@ async fn a_clients_id_expires_with_its_transaction() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_commit_in_one_keyspace_keeps_its_outcome_if_the_leader_dies_with_the_answer() {
     let mut fixture = Fixture::start(HOUR).await;
     let request = json!({ "id": "t", "operations": [{ "get": "k" }, { "put": "k", "value": "v" }] });
@@ -53,7 +53,7 @@ async fn a_commit_in_one_keyspace_keeps_its_outcome_if_the_leader_dies_with_the_
     assert_eq!(fixture.cluster.host.keyspace("default").unwrap().get("k").await.unwrap().unwrap().version, 1);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn after_a_fork_only_this_historys_ids_are_presumed_to_have_aborted() {
     let mut fixture = Fixture::start(HOUR).await;
     let before = fixture.client.begin(json!({})).await;
@@ -69,7 +69,7 @@ async fn after_a_fork_only_this_historys_ids_are_presumed_to_have_aborted() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_branches_of_a_lost_transaction_end_alike_and_its_id_runs_once() {
     let mut fixture = Fixture::start(HOUR).await;
     let epoch = fixture.cluster.host.system().unwrap().get("coordinator/v1/epoch").await.unwrap().unwrap();

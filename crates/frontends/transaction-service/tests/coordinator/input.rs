@@ -3,7 +3,7 @@ use serde_json::json;
 
 use crate::fixture::{Fixture, HOUR, calls};
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_bad_request_is_refused_before_any_participant_hears_of_it() {
     let Fixture { client, services, .. } = &Fixture::start(HOUR).await;
     let good = json!({ "resource": "a", "payload": null });
@@ -45,7 +45,7 @@ async fn a_bad_request_is_refused_before_any_participant_hears_of_it() {
     assert_eq!(client.get("transactions").await.1["transactions"], json!([]));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_resource_is_added_once_and_its_password_is_not_shown() {
     let Fixture { client, .. } = &Fixture::start(HOUR).await;
     let mut resource = json!({ "name": "a", "url": "http://me:secret@127.0.0.1/tx" });

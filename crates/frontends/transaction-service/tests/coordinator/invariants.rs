@@ -10,7 +10,7 @@ fn publish(message: &str) -> Value {
     json!({ "operations": [{ "publish": "t", "message": message }] })
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_broken_invariant_restarts_the_coordinator_from_its_records() {
     for (step, invariant) in [("admit", "InRequest"), ("call", "InTask")] {
         let fixture = Fixture::start(HOUR).await;
@@ -39,7 +39,7 @@ async fn a_broken_invariant_restarts_the_coordinator_from_its_records() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_record_that_could_break_an_invariant_counts_as_unreadable() {
     for (sound, damaged) in
         [(r#""epoch":1"#, r#""epoch":9"#), (r#""preparing","#, r#""preparing","is_one_phase":true,"#)]
@@ -64,7 +64,7 @@ async fn a_record_that_could_break_an_invariant_counts_as_unreadable() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_unreadable_log_takes_no_messages_until_an_operator_discards_it() {
     let mut fixture = Fixture::start(HOUR).await;
     fixture.services.set("topic/t", StatusCode::BAD_GATEWAY);
@@ -86,7 +86,7 @@ async fn an_unreadable_log_takes_no_messages_until_an_operator_discards_it() {
     assert_eq!(delivered_to(&fixture, "topic/t"), ["later"]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_unreadable_fork_holds_the_work_that_was_open() {
     let mut fixture = Fixture::start(HOUR).await;
     fixture.services.set("b/commit", StatusCode::BAD_GATEWAY);

@@ -3,7 +3,7 @@ use serde_json::{Value, json};
 
 use crate::fixture::{Client, Fixture, HOUR, calls};
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_commit_aborts_unless_every_part_is_finished() {
     let Fixture { client, services, .. } = &Fixture::start(HOUR).await;
     for has_joined in [false, true] {
@@ -20,7 +20,7 @@ async fn a_commit_aborts_unless_every_part_is_finished() {
     assert!(services.steps("a").is_empty());
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_repeated_call_neither_works_twice_nor_aborts() {
     let Fixture { client, services, .. } = &Fixture::start(HOUR).await;
     let path = client.begin(json!({})).await;
@@ -35,7 +35,7 @@ async fn a_repeated_call_neither_works_twice_nor_aborts() {
     assert_eq!(services.bodies("a/prepare")[0]["payloads"], json!(["a"]));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn another_user_joins_with_its_own_rights() {
     let Fixture { client, cluster, .. } = &Fixture::start(HOUR).await;
     cluster.enable_authentication("ann", "ann/").await;

@@ -35,7 +35,7 @@ pub async fn until_failing(fixture: &Fixture, error: &str) -> Value {
     backlog().await
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn only_committed_transactions_publish_and_a_repeated_request_adds_nothing() {
     let fixture = Fixture::start(HOUR).await;
     let Fixture { client, services, .. } = &fixture;
@@ -53,7 +53,7 @@ async fn only_committed_transactions_publish_and_a_repeated_request_adds_nothing
     assert_eq!(services.bodies("topic/t")[1][0], answer["results"][1]["message_id"]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_message_waits_for_the_branches_and_outlives_two_leaders() {
     let mut fixture = Fixture::start(HOUR).await;
     fixture.services.set("a/commit", HANG);
@@ -72,7 +72,7 @@ async fn a_message_waits_for_the_branches_and_outlives_two_leaders() {
     assert_eq!(delivered(&fixture), ["first", "second"]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn bytes_and_headers_outlive_a_leader_and_bad_headers_are_refused() {
     let mut fixture = Fixture::start(HOUR).await;
     let request = |to: &str, headers: Value| json!({ "operations": [{ "publish": "t", "to": to, "message_base64": "/wA=", "headers": headers }] });
@@ -100,7 +100,7 @@ async fn bytes_and_headers_outlive_a_leader_and_bad_headers_are_refused() {
     assert_eq!(delivered(&fixture), [json!({ "base64": "/wA=" })]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_fork_holds_the_messages_of_a_running_leader() {
     let fixture = Fixture::start(HOUR).await;
     fixture.services.set("topic/t", StatusCode::BAD_GATEWAY);
@@ -117,7 +117,7 @@ async fn a_fork_holds_the_messages_of_a_running_leader() {
     assert_eq!(delivered(&fixture), ["old"]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_outlet_that_panics_is_reported_and_delays_no_other() {
     let fixture = Fixture::start(HOUR).await;
     let operations =
@@ -132,7 +132,7 @@ async fn an_outlet_that_panics_is_reported_and_delays_no_other() {
     .await;
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn messages_beyond_the_limit_abort_their_transaction() {
     let Fixture { client, .. } = &Fixture::start(HOUR).await;
     let large = "x".repeat(200 << 10);
@@ -144,7 +144,7 @@ async fn messages_beyond_the_limit_abort_their_transaction() {
     );
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn messages_leave_in_the_order_of_decisions_although_a_later_transaction_ends_first() {
     let fixture = Fixture::start(HOUR).await;
     let Fixture { client, services, .. } = &fixture;
@@ -159,7 +159,7 @@ async fn messages_leave_in_the_order_of_decisions_although_a_later_transaction_e
     assert_eq!(delivered(&fixture), ["placed", "cancelled"]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_refused_message_is_shown_holds_up_the_next_and_can_be_skipped_or_discarded() {
     let mut fixture = Fixture::start(HOUR).await;
     for step in ["message/bad", "message/worse"] {
@@ -188,7 +188,7 @@ async fn a_refused_message_is_shown_holds_up_the_next_and_can_be_skipped_or_disc
     assert_eq!(delivered(&fixture), ["good"]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_dead_subscriber_delays_no_other_and_keeps_its_messages_until_they_are_discarded() {
     let mut fixture = Fixture::start(HOUR).await;
     fixture.subscribe(&["dead", "t"]).await;
@@ -217,7 +217,7 @@ async fn a_dead_subscriber_delays_no_other_and_keeps_its_messages_until_they_are
     assert_eq!(delivered_to(&fixture, "topic/late"), ["last"]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_backlog_of_the_last_subscriber_waits_for_the_next() {
     let fixture = Fixture::start(HOUR).await;
     fixture.services.set("topic/t", StatusCode::BAD_GATEWAY);
@@ -230,7 +230,7 @@ async fn the_backlog_of_the_last_subscriber_waits_for_the_next() {
     assert_eq!(delivered_to(&fixture, "topic/next"), ["kept"]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_new_subscription_of_the_same_url_does_not_get_the_old_backlog() {
     let fixture = Fixture::start(HOUR).await;
     fixture.subscribe(&["again#1", "t"]).await;
@@ -245,7 +245,7 @@ async fn a_new_subscription_of_the_same_url_does_not_get_the_old_backlog() {
     assert_eq!(delivered_to(&fixture, "topic/again"), ["new"]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_call_that_hangs_is_shown_and_ends_when_its_message_is_skipped() {
     let fixture = Fixture::start(HOUR).await;
     fixture.services.set("message/hangs", HANG);
@@ -256,7 +256,7 @@ async fn a_call_that_hangs_is_shown_and_ends_when_its_message_is_skipped() {
     assert_eq!(delivered(&fixture), ["next"]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_full_log_refuses_messages_and_names_its_slowest_subscriber() {
     let mut fixture = Fixture::start(HOUR).await;
     // The numbers of a log that holds more than any quota, without its rows.
@@ -277,7 +277,7 @@ async fn a_full_log_refuses_messages_and_names_its_slowest_subscriber() {
     fixture.client.ok("transactions", publishing("t", &["more"])).await;
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_rows_of_cluster_version_3_are_delivered_and_come_first_in_a_list() {
     let mut fixture = Fixture::start(HOUR).await;
     let row = |number: u8, destination: Value| {

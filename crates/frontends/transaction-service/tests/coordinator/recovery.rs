@@ -6,7 +6,7 @@ use service_kit::{DEFAULT, ops};
 
 use crate::fixture::{Fixture, HANG, HOUR, calls, transaction, until};
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_new_leader_finishes_according_to_the_last_durable_record() {
     for (protocol, stuck_at, state, last_step) in [
         ("2pc", "b/prepare", "aborted", "abort"),
@@ -31,7 +31,7 @@ async fn a_new_leader_finishes_according_to_the_last_durable_record() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_new_leader_needs_no_resource_that_was_removed() {
     // The transaction is just ending, or the other branch keeps it open.
     for other_answer in [StatusCode::OK, StatusCode::BAD_GATEWAY] {
@@ -48,7 +48,7 @@ async fn a_new_leader_needs_no_resource_that_was_removed() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_active_transaction_does_not_survive_its_leader() {
     let mut fixture = Fixture::start(HOUR).await;
     let path = fixture.client.begin(json!({})).await;
@@ -65,7 +65,7 @@ async fn an_active_transaction_does_not_survive_its_leader() {
 }
 
 /// The transaction has the branch's acknowledgement of the abort, so it will not send the abort again however long it stays open.
-#[tokio::test]
+#[sim_test::test]
 async fn a_branch_that_prepares_after_its_rollback_is_finished_while_its_transaction_is_still_open() {
     let Fixture { client, services, cluster, .. } = &Fixture::start(HOUR).await;
     let branches = cluster.host.branches(DEFAULT).unwrap();
@@ -93,7 +93,7 @@ async fn a_branch_that_prepares_after_its_rollback_is_finished_while_its_transac
     assert_eq!(client.get(&path).await.1["finished"], false);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn three_phase_commit_needs_only_a_majority_to_pre_commit() {
     let Fixture { client, services, .. } = &Fixture::start(HOUR).await;
     services.set("c/pre-commit", StatusCode::BAD_GATEWAY);
@@ -101,7 +101,7 @@ async fn three_phase_commit_needs_only_a_majority_to_pre_commit() {
     services.called("c/commit").await;
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_operator_can_abort_what_is_undecided() {
     let Fixture { client, services, .. } = &Fixture::start(HOUR).await;
     services.set("b/prepare", HANG);
@@ -117,7 +117,7 @@ async fn an_operator_can_abort_what_is_undecided() {
     services.called("b/abort").await;
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn overriding_a_decision_takes_force_and_counts_as_damage() {
     let mut fixture = Fixture::start(HOUR).await;
     fixture.services.set("b/commit", StatusCode::BAD_GATEWAY);
@@ -142,7 +142,7 @@ async fn overriding_a_decision_takes_force_and_counts_as_damage() {
     assert_eq!(fixture.client.get("transactions?open").await.1["transactions"], json!([]));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_operator_can_abandon_a_participant_that_is_gone() {
     let Fixture { client, services, .. } = &Fixture::start(HOUR).await;
     services.set("b/commit", StatusCode::BAD_GATEWAY);
@@ -152,7 +152,7 @@ async fn an_operator_can_abandon_a_participant_that_is_gone() {
     assert_eq!((&shown["finished"], &shown["branches"][1]["state"]), (&json!(true), &json!("abandoned")));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_decided_transaction_is_held_after_a_fork_and_keeps_its_decision() {
     let mut fixture = Fixture::start(HOUR).await;
     fixture.services.set("b/commit", StatusCode::BAD_GATEWAY);
@@ -171,7 +171,7 @@ async fn a_decided_transaction_is_held_after_a_fork_and_keeps_its_decision() {
     assert_eq!(fixture.client.when("finished", true).await["state"], "committed");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_restored_cluster_does_not_presume_abort() {
     let mut fixture = Fixture::start(HOUR).await;
     fixture.services.set("b/prepare", HANG);
@@ -190,7 +190,7 @@ async fn a_restored_cluster_does_not_presume_abort() {
     assert_eq!(services.steps("b"), ["prepare", "commit"]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn no_unreadable_row_stops_other_transactions() {
     let mut fixture = Fixture::start(HOUR).await;
     let rows = ["epoch", "open/t", "ended/u", "index/9", "resources/c"]
@@ -208,7 +208,7 @@ async fn no_unreadable_row_stops_other_transactions() {
     assert!(client.metrics().contains("althing_transactions_heuristic 0"));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_service_that_was_never_reached_is_owed_no_abort() {
     let Fixture { client, .. } = &Fixture::start(HOUR).await;
     // The port of an outgoing connection refuses handshakes. If it were only bound, macOS would ignore them.

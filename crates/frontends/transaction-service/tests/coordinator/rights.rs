@@ -3,7 +3,7 @@ use serde_json::json;
 
 use crate::fixture::{Fixture, HOUR, calls, transaction, until};
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_resource_takes_a_granted_role() {
     let Fixture { client, services, cluster, .. } = &Fixture::start(HOUR).await;
     cluster.enable_authentication("ann", "ann/").await;
@@ -23,7 +23,7 @@ async fn a_resource_takes_a_granted_role() {
     ann.refused("transactions", calls(&["a"]), "permission_denied").await;
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_transaction_belongs_to_the_user_who_began_it() {
     let Fixture { client, cluster, .. } = &Fixture::start(HOUR).await;
     cluster.enable_authentication("ann", "ann/").await;
@@ -41,7 +41,7 @@ async fn a_transaction_belongs_to_the_user_who_began_it() {
     assert_eq!(root.get("transactions").await.1["transactions"].as_array().unwrap().len(), 3);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn each_user_has_its_own_ids_and_listing() {
     let mut fixture = Fixture::start(HOUR).await;
     fixture.cluster.enable_authentication("ann", "ann/").await;
@@ -67,7 +67,7 @@ async fn each_user_has_its_own_ids_and_listing() {
     assert_eq!(root.get(&format!("transactions/{global_id}")).await.1["user"], "ann");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_path_that_only_the_leader_resolves_needs_the_same_rights() {
     let Fixture { client, cluster, .. } = &Fixture::start(HOUR).await;
     cluster.enable_authentication("ann", "ann/").await;

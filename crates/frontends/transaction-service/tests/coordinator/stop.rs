@@ -3,7 +3,7 @@ use serde_json::json;
 
 use crate::fixture::{Fixture, HANG, HOUR, calls, transaction};
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_stopping_member_answers_a_request_with_its_outcome() {
     let mut fixture = Fixture::start(HOUR).await;
     fixture.services.set("b/prepare", HANG);
@@ -16,7 +16,7 @@ async fn a_stopping_member_answers_a_request_with_its_outcome() {
     assert_eq!(request.await.unwrap().1["state"], "committed");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_departing_leader_finishes_its_transactions_and_begins_no_other() {
     let mut fixture = Fixture::start(HOUR).await;
     let path = fixture.client.begin(json!({})).await;
@@ -33,7 +33,7 @@ async fn a_departing_leader_finishes_its_transactions_and_begins_no_other() {
     assert!(fixture.services.steps("c").is_empty());
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_departing_leader_tells_a_decision_without_waiting_for_a_late_branch() {
     let mut fixture = Fixture::start(HOUR).await;
     fixture.services.set("b/commit", HANG);

@@ -12,7 +12,7 @@ const PATH: &str = "subscriptions/t/mailer";
 const URL: &str = "http://shop:old@mailer/";
 const NEW_URL: &str = "http://shop:new@mailer/";
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_key_that_hangs_holds_up_no_other_and_a_new_leader_knows_what_overtook_it() {
     let mut fixture = start(json!({ "url": URL })).await;
     fixture.services.set("message/a1", HANG);
@@ -29,7 +29,7 @@ async fn a_key_that_hangs_holds_up_no_other_and_a_new_leader_knows_what_overtook
 }
 
 /// The stuck key splits the others' messages into more runs than are stored.
-#[tokio::test]
+#[sim_test::test]
 async fn a_long_backlog_of_one_key_stops_no_other_and_a_new_leader_repeats_nothing() {
     const PAIRS: usize = 1100;
     let mut fixture = start(json!({ "url": URL })).await;
@@ -47,7 +47,7 @@ async fn a_long_backlog_of_one_key_stops_no_other_and_a_new_leader_repeats_nothi
     assert_eq!(delivered(&fixture, URL), expected.concat());
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_subscription_of_dtm_keeps_its_total_order_and_its_backlog_with_a_new_url() {
     let fixture = Fixture::start(HOUR).await;
     fixture.subscribe(&[URL, "t"]).await;
@@ -64,7 +64,7 @@ async fn a_subscription_of_dtm_keeps_its_total_order_and_its_backlog_with_a_new_
     assert_eq!(delivered(&fixture, NEW_URL), ["a1", "a2", "b1"]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn retry_after_is_ignored_for_a_subscription_of_dtm_and_on_request() {
     let fixture = Fixture::start(HOUR).await;
     fixture.subscribe(&[NEW_URL]).await;
@@ -79,7 +79,7 @@ async fn retry_after_is_ignored_for_a_subscription_of_dtm_and_on_request() {
     assert_eq!([URL, NEW_URL].map(|url| delivered(&fixture, url).len()), [2, 2]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_backlog_is_removed_only_on_request_and_then_goes_to_nobody() {
     let fixture = start(json!({ "url": URL })).await;
     fixture.services.set("message/a1", HANG);
@@ -91,7 +91,7 @@ async fn a_backlog_is_removed_only_on_request_and_then_goes_to_nobody() {
     assert_eq!(fixture.cluster.host.system().unwrap().get(Topic::key("t")).await.unwrap(), None);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn parked_keys_stop_no_other_and_keep_their_order_under_a_new_leader() {
     let mut fixture = start_with_parked_keys().await;
     publish_to_refused_keys(&fixture, "second").await;
@@ -112,7 +112,7 @@ async fn parked_keys_stop_no_other_and_keep_their_order_under_a_new_leader() {
     assert_eq!(messages, Vec::from_iter(expected));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn parked_messages_go_to_the_next_subscriber() {
     let fixture = start_with_parked_keys().await;
     fixture.subscribe(&[]).await;
@@ -123,7 +123,7 @@ async fn parked_messages_go_to_the_next_subscriber() {
     assert_eq!(delivered(&fixture, "next").len(), REFUSED_KEYS);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn parked_messages_are_delivered_in_order_once_calls_are_no_longer_parallel() {
     let fixture = start_with_parked_keys().await;
     fixture.client.send(Method::PATCH, PATH, json!({ "parallel": 1, "url": NEW_URL }).to_string()).await;
@@ -136,7 +136,7 @@ async fn parked_messages_are_delivered_in_order_once_calls_are_no_longer_paralle
     );
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_message_that_keeps_failing_is_set_aside_until_it_is_repeated_or_discarded() {
     let mut fixture = start(json!({ "url": URL, "set_aside_after": 1 })).await;
     for step in ["message/a1", "message/a2"] {
@@ -160,7 +160,7 @@ async fn a_message_that_keeps_failing_is_set_aside_until_it_is_repeated_or_disca
     assert_eq!(remove(&fixture, "").await["discarded"], 0);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn adding_may_be_repeated_and_bad_settings_are_refused() {
     let Fixture { client, .. } = &start(json!({ "url": URL })).await;
     client.ok(PATH, json!({ "url": URL })).await;

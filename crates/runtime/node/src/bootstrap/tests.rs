@@ -1,4 +1,3 @@
-use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
 
@@ -13,10 +12,8 @@ const ENOUGH: Duration = Duration::from_secs(60);
 
 /// The members `n0` to `n3` of one cluster, with their data below `directory`.
 fn configs(directory: &Path) -> Vec<Config> {
-    let listeners: Vec<_> = (0..4).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    let urls = listeners.iter().map(|listener| vec![format!("http://{}", listener.local_addr().unwrap())]);
-    let members = urls.enumerate().map(|(index, urls)| (format!("n{index}"), urls)).collect();
-    let cluster = Cluster::new(members, "test").unwrap();
+    let member = |index| (format!("n{index}"), vec![format!("http://{}", sim_test::free_address())]);
+    let cluster = Cluster::new((0..4).map(member).collect(), "test").unwrap();
     let config = |index| {
         let storage = Storage::Directory(directory.join(format!("n{index}")));
         let mut config = Config::new(format!("n{index}"), cluster.clone(), storage);
@@ -38,7 +35,7 @@ async fn put((_, handle): &ToyNode, value: &'static str) {
     handle.propose(&value.into(), ENOUGH).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn founders_learn_each_others_keys_and_keep_them() {
     let directory = tempfile::tempdir().unwrap();
     let configs = configs(directory.path());
@@ -61,7 +58,7 @@ async fn founders_learn_each_others_keys_and_keep_them() {
     put(&nodes[2], "second").await;
 }
 
-#[test]
+#[sim_test::test]
 fn the_first_key_of_a_member_counts() {
     let mut known = configs(Path::new("/"))[0].cluster.membership();
     let node = *known.members.keys().next().unwrap();

@@ -18,7 +18,7 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 const GROUPS: u64 = 3;
 const ITEM: &[u8] = b"a secret item";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn writes_that_are_only_in_the_journal_survive_a_kill_with_every_protocol() {
     for &protocol in ProtocolName::ALL.iter().filter(|it| it.capabilities().fault == FaultModel::Crash) {
         let (killed, written) = killed_member(protocol, None).await;
@@ -28,7 +28,7 @@ async fn writes_that_are_only_in_the_journal_survive_a_kill_with_every_protocol(
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn the_journal_is_encrypted_and_is_replayed_before_a_key_is_rotated() {
     let (killed, written) = killed_member(ProtocolName::Raft, keys("a")).await;
     for entry in fs::read_dir(killed.path().join("journal")).unwrap() {
@@ -44,7 +44,7 @@ async fn the_journal_is_encrypted_and_is_replayed_before_a_key_is_rotated() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_sole_replica_that_has_lost_the_journal_reports_damage_and_serves_after_a_repair() {
     let (killed, written) = killed_member(ProtocolName::Raft, None).await;
     fs::remove_dir_all(killed.path().join("journal")).unwrap();
@@ -61,7 +61,7 @@ async fn a_sole_replica_that_has_lost_the_journal_reports_damage_and_serves_afte
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn there_is_no_journal_before_the_upgrade_or_for_a_lone_busy_group() {
     for (version, busy) in [(Version(2), GROUPS as usize), (Version::SUPPORTED, 1)] {
         let directory = tempfile::tempdir().unwrap();

@@ -15,7 +15,7 @@ use crate::{Config, Durability, LeaseReads, NodeError, Version};
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_crashed_member_recovers_from_its_checkpoint_and_the_log_above_it() {
     let directory = tempfile::tempdir().unwrap();
     let config = compacting(directory.path(), 1).remove(0);
@@ -34,7 +34,7 @@ async fn a_crashed_member_recovers_from_its_checkpoint_and_the_log_above_it() {
     assert_eq!(read(&node).await, items(0..50));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_long_log_is_replayed_before_the_core_starts_unless_the_mark_is_not_its_own() {
     use consensus_dispatch::ProtocolName;
     let item = Bytes::from(vec![1; 1 << 20]);
@@ -62,7 +62,7 @@ async fn a_long_log_is_replayed_before_the_core_starts_unless_the_mark_is_not_it
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_checkpoint_and_its_log_are_encrypted_rotated_and_refused_without_their_key() {
     let directory = tempfile::tempdir().unwrap();
     let config = compacting(directory.path(), 1).remove(0);
@@ -90,7 +90,7 @@ async fn a_checkpoint_and_its_log_are_encrypted_rotated_and_refused_without_thei
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_lagging_or_damaged_member_gets_the_state_from_the_leader_and_keeps_it() {
     crate::planted::tests::plant_if_asked();
     let directory = tempfile::tempdir().unwrap();
@@ -118,7 +118,7 @@ async fn a_lagging_or_damaged_member_gets_the_state_from_the_leader_and_keeps_it
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn the_leaders_timers_propose_and_answer_for_every_member() {
     let directory = tempfile::tempdir().unwrap();
     let mut configs = configs(directory.path(), 3);
@@ -137,7 +137,7 @@ async fn the_leaders_timers_propose_and_answer_for_every_member() {
     assert!(nodes.iter().all(|node| digests(node) == digests(&nodes[0])));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn an_audit_hurries_under_writes_and_finds_a_diverged_state_in_memory() {
     let directory = tempfile::tempdir().unwrap();
     // At this pace, no digest of more than one piece would end.
@@ -151,7 +151,7 @@ async fn an_audit_hurries_under_writes_and_finds_a_diverged_state_in_memory() {
     assert!(nodes.iter().all(|(_, handle)| !handle.has_failed()));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn only_a_leader_with_a_quorum_reads_by_its_lease_and_sees_every_acknowledged_write() {
     let directory = tempfile::tempdir().unwrap();
     let configs = configs(directory.path(), 3)
@@ -175,7 +175,7 @@ async fn only_a_leader_with_a_quorum_reads_by_its_lease_and_sees_every_acknowled
     assert!(last.1.read_barrier(Duration::from_millis(300)).await.is_err());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_stopped_replica_has_no_lease() {
     let directory = tempfile::tempdir().unwrap();
     let start = |config| toy::start(&Config { lease_reads: LeaseReads::On, ..config }).unwrap();
@@ -185,7 +185,7 @@ async fn a_stopped_replica_has_no_lease() {
     assert!(!handle.is_read_local());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn replicas_with_lease_reads_off_elect_nobody_while_a_lease_may_run() {
     let (directory, election_timeout) = (tempfile::tempdir().unwrap(), Duration::from_secs(2));
     let start =
@@ -200,7 +200,7 @@ async fn replicas_with_lease_reads_off_elect_nobody_while_a_lease_may_run() {
     assert!(before_last_contact.elapsed() >= election_timeout);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_member_that_skipped_syncs_before_a_reboot_votes_only_after_its_repair() {
     let directory = tempfile::tempdir().unwrap();
     let unsynced = |config| Config { durability: Durability::Memory, ..config };
@@ -222,7 +222,7 @@ async fn a_member_that_skipped_syncs_before_a_reboot_votes_only_after_its_repair
     assert_eq!(read(&rebooted).await, items(0..5));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_clean_stop_leaves_nothing_to_replay() {
     let directory = tempfile::tempdir().unwrap();
     let config = configs(directory.path(), 1).remove(0);
@@ -237,7 +237,7 @@ async fn a_clean_stop_leaves_nothing_to_replay() {
     assert_eq!((contents.state.lock().unwrap().clone(), contents.unapplied), (items(0..3), Vec::new()));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_stop_that_cannot_write_its_checkpoint_loses_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let config = configs(directory.path(), 1).remove(0);
@@ -251,7 +251,7 @@ async fn a_stop_that_cannot_write_its_checkpoint_loses_nothing() {
     assert_eq!(read(&toy::start(&config).unwrap()).await, items(0..3));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_raised_version_is_checkpointed_and_reaches_a_member_with_the_leaders_state() {
     let directory = tempfile::tempdir().unwrap();
     let configs = compacting(directory.path(), 3);
@@ -279,7 +279,7 @@ async fn a_raised_version_is_checkpointed_and_reaches_a_member_with_the_leaders_
     assert_eq!(toy::start(&configs[2]).unwrap().1.version(), Version::SUPPORTED);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_node_ends_at_a_version_that_it_does_not_support() {
     let directory = tempfile::tempdir().unwrap();
     let (node, handle) = toy::start(&configs(directory.path(), 1)[0]).unwrap();

@@ -105,19 +105,19 @@ async fn are_answered_during(command: Append, questions: [(Bytes, Duration); 2])
     answers.into_iter().map(|answer| answer != Err(ReadError::TimedOut)).collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_renewal_counts_and_is_confirmed_while_an_entry_stalls_and_other_questions_wait() {
     let questions = [(RENEW, WAIT_MAX), ("other".into(), Duration::from_millis(400))];
     assert_eq!(are_answered_during(vec![2].into(), questions).await, [true, false]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_renewal_is_not_confirmed_while_a_committed_revoke_stalls() {
     let questions = [RENEW; 2].map(|question| (question, Duration::from_millis(500)));
     assert_eq!(are_answered_during(REVOKE, questions).await, [false, false]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_stalled_deletion_holds_back_only_the_renewals_in_its_range() {
     let questions = |timeout| [RENEW; 2].map(|question| (question, timeout));
     assert_eq!(are_answered_during("-ar".into(), questions(WAIT_MAX)).await, [true, true]);
@@ -127,7 +127,7 @@ async fn a_stalled_deletion_holds_back_only_the_renewals_in_its_range() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_write_that_is_refused_behind_a_stalled_entry_has_no_effect() {
     crate::planted::tests::plant_if_asked();
     let directory = tempfile::tempdir().unwrap();

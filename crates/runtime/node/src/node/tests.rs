@@ -2,7 +2,7 @@
 //! version might have one.
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 
 use consensus::{Change, Lane};
@@ -25,11 +25,8 @@ const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// The members `n0`, `n1`, … of one cluster, with their data below `directory`.
 pub(super) fn configs(directory: &Path, count: usize) -> Vec<Config> {
-    let listeners: Vec<_> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    let member = |(index, listener): (usize, &TcpListener)| {
-        (format!("n{index}"), vec![format!("http://{}", listener.local_addr().unwrap())])
-    };
-    let cluster = Cluster::new(listeners.iter().enumerate().map(member).collect(), "test").unwrap();
+    let member = |index| (format!("n{index}"), vec![format!("http://{}", sim_test::free_address())]);
+    let cluster = Cluster::new((0..count).map(member).collect(), "test").unwrap();
     let config = |index| {
         let storage = Storage::Directory(directory.join(format!("n{index}")));
         Config::new(format!("n{index}"), cluster.clone(), storage)
@@ -48,7 +45,7 @@ fn forget_identity(directory: &Path) {
     std::fs::remove_file(directory.join("n0/member/identity")).unwrap();
 }
 
-#[test]
+#[sim_test::test]
 fn the_data_of_another_protocol_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let mut config = configs(directory.path(), 1).remove(0);
@@ -64,7 +61,7 @@ fn the_data_of_another_protocol_is_refused() {
     assert!(matches!(refused, StartError::UnknownProtocol { found: OTHER, .. }), "{refused}");
 }
 
-#[test]
+#[sim_test::test]
 fn a_refusal_says_which_protocol_to_ask_for() {
     let directory = tempfile::tempdir().unwrap();
     let config = configs(directory.path(), 1).remove(0);
@@ -76,7 +73,7 @@ fn a_refusal_says_which_protocol_to_ask_for() {
     drop(toy::start(&config).expect("its own protocol is still welcome"));
 }
 
-#[test]
+#[sim_test::test]
 fn the_greeting_of_another_protocol_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let config = configs(directory.path(), 2).remove(0);
@@ -102,7 +99,7 @@ fn the_greeting_of_another_protocol_is_refused() {
     assert_eq!(verdict(RAFT), Verdict::Welcome);
 }
 
-#[test]
+#[sim_test::test]
 fn a_founder_is_told_that_the_others_run_another_protocol() {
     let directory = tempfile::tempdir().unwrap();
     let configs = configs(directory.path(), 2);
@@ -112,7 +109,7 @@ fn a_founder_is_told_that_the_others_run_another_protocol() {
     assert!(!directory.path().join("n1").exists(), "nothing was written that would have to be removed");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_joiner_learns_the_protocol_from_the_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let founder = configs(&directory.path().join("founder"), 1).remove(0);

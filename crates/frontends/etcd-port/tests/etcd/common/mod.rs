@@ -239,8 +239,7 @@ pub fn pair() -> [Config; 2] {
 }
 
 pub fn free_url() -> String {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-    format!("http://{}", listener.local_addr().expect("its address"))
+    format!("http://{}", sim_test::free_address())
 }
 
 /// Sends bytes and returns everything that comes until the server closes the connection.

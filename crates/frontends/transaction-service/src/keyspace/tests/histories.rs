@@ -14,7 +14,7 @@ const CLIENTS: u64 = 6;
 const TRANSACTIONS_PER_CLIENT: usize = 30;
 const KEYS: u64 = 6;
 
-#[tokio::test]
+#[sim_test::test]
 async fn histories_of_each_mode_and_of_all_together_are_strictly_serializable() {
     for modes in MODES.chunks(1).chain([&MODES[..]]) {
         let history = Run::start(false).await.history(modes).await;
@@ -26,7 +26,7 @@ async fn histories_of_each_mode_and_of_all_together_are_strictly_serializable() 
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_checker_catches_a_participant_that_forgets_its_reads() {
     for modes in MODES.chunks(1) {
         let verdict = check_cycles(&Run::start(true).await.history(modes).await);

@@ -90,7 +90,7 @@ async fn start() -> (TestCluster, Keyspaces) {
     (cluster, keyspaces)
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn plain_reads_and_writes_wait_between_prepare_and_outcome() {
     let (cluster, keyspaces) = start().await;
     let store = cluster.host.keyspace(OTHER).unwrap();
@@ -111,7 +111,7 @@ async fn plain_reads_and_writes_wait_between_prepare_and_outcome() {
     assert_eq!(store.get("written").await.unwrap().unwrap().value, "second");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_values_that_a_branch_keeps_in_memory_are_limited() {
     let (cluster, keyspaces) = start().await;
     let store = cluster.host.keyspace(DEFAULT).unwrap();
@@ -126,7 +126,7 @@ async fn the_values_that_a_branch_keeps_in_memory_are_limited() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_plain_write_after_a_read_aborts_the_transaction_in_every_mode() {
     let (cluster, keyspaces) = start().await;
     let store = cluster.host.keyspace(DEFAULT).unwrap();
@@ -140,7 +140,7 @@ async fn a_plain_write_after_a_read_aborts_the_transaction_in_every_mode() {
     assert_eq!(cluster.host.keyspace(OTHER).unwrap().get("copy").await.unwrap(), None);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_modes_differ_in_who_waits_and_who_aborts() {
     let (_cluster, keyspaces) = start().await;
     for concurrency in histories::MODES {
@@ -155,7 +155,7 @@ async fn the_modes_differ_in_who_waits_and_who_aborts() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_new_leader_finds_an_orphan_and_learns_how_it_ended() {
     let (cluster, keyspaces) = start().await;
     let mut transaction = Driven::begin(&keyspaces, Concurrency::Pessimistic);
@@ -176,7 +176,7 @@ async fn a_new_leader_finds_an_orphan_and_learns_how_it_ended() {
     assert_eq!(participant.finish(&in_doubt, Outcome::Commit).await, Ok(Ending::Unknown));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_branch_in_a_deleted_keyspace_ends_and_is_never_reported_as_committed() {
     let (_cluster, keyspaces) = start().await;
     let xid = Driven::begin(&keyspaces, Concurrency::Optimistic).start.xid;
@@ -186,7 +186,7 @@ async fn a_branch_in_a_deleted_keyspace_ends_and_is_never_reported_as_committed(
     assert_eq!(deleted.finish(&in_doubt, Outcome::Commit).await, Ok(Ending::Unknown));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn what_a_user_may_not_do_or_is_too_large_is_refused_before_it_locks() {
     let (cluster, keyspaces) = start().await;
     cluster.enable_authentication("ada", "ada/").await;
@@ -207,7 +207,7 @@ async fn what_a_user_may_not_do_or_is_too_large_is_refused_before_it_locks() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_commit_in_one_phase_that_arrives_after_its_rollback_never_takes_effect() {
     for epoch in [1, 2] {
         let (cluster, keyspaces) = start().await;

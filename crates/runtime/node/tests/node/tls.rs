@@ -1,12 +1,10 @@
 //! Members that speak over TLS, and know each other by certificates.
 #![allow(clippy::unwrap_used)]
 
-mod common;
-
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::{TIMEOUT, TestCluster, get, put, put_until_done};
+use crate::common::{TIMEOUT, TestCluster, get, put, put_until_done};
 use consensus_dispatch::ProtocolName;
 use etcd_store::{Cluster, PeerTls};
 use tls::testing::{Authority, Wish};
@@ -33,7 +31,7 @@ fn encrypted(size: usize, authority: &Authority) -> TestCluster {
     cluster
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn members_replicate_in_secret_through_deaths_and_large_values() {
     let mut cluster = encrypted(3, &Authority::new());
     for index in 0..3 {
@@ -53,7 +51,7 @@ async fn members_replicate_in_secret_through_deaths_and_large_values() {
 }
 
 /// Under BFT the initial members exchange keys before consensus starts.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn members_that_may_lie_are_founded_in_secret_too() {
     let mut cluster = encrypted(4, &Authority::new());
     cluster.configs.iter_mut().for_each(|config| config.consensus = Some(ProtocolName::Pbft));
@@ -68,7 +66,7 @@ async fn members_that_may_lie_are_founded_in_secret_too() {
     put_until_done(&cluster.handle(0), "k", "v").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_member_with_a_strangers_certificate_is_none() {
     let authority = Authority::new();
     let mut cluster = encrypted(3, &authority);

@@ -1,11 +1,9 @@
 //! Members that come, go, move and are replaced while the others serve. Nothing acknowledged is lost.
 
-mod common;
-
 use std::fs;
 use std::time::Duration;
 
-use common::{
+use crate::common::{
     TIMEOUT, TestCluster, WAIT_MAX, add, change_until_known, get, put_ok, put_until_done, standing, until,
 };
 use consensus::{Change, ChangeRefusal, Refusal, Standing};
@@ -29,7 +27,7 @@ async fn ended(node: &Node) -> NodeError {
     tokio::time::timeout(WAIT_MAX, node.failed()).await.expect("it ends")
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn one_grows_to_three_and_survives_its_founder() {
     let mut cluster = TestCluster::started(1).await;
     put_ok(&cluster.handle(0), "before", "v").await;
@@ -58,7 +56,7 @@ async fn one_grows_to_three_and_survives_its_founder() {
     put_until_done(&cluster.handle(2), "and again", "v").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn adding_a_member_that_never_starts_stops_nothing() {
     let mut cluster = TestCluster::started(1).await;
     let (index, urls) = cluster.describe_joiner();
@@ -69,7 +67,7 @@ async fn adding_a_member_that_never_starts_stops_nothing() {
     assert_eq!(standing(&cluster.handle(0), node), None);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_learner_is_promoted_once_it_has_caught_up_and_not_before() {
     let mut cluster = TestCluster::started(1).await;
     let (index, urls) = cluster.describe_joiner();
@@ -88,7 +86,7 @@ async fn a_learner_is_promoted_once_it_has_caught_up_and_not_before() {
     assert_eq!(again, Err(AdminError::Refused(Refusal::Change(ChangeRefusal::NotLearner(node)))));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_removed_member_ends_and_never_starts_again_on_its_data() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
@@ -103,7 +101,7 @@ async fn a_removed_member_ends_and_never_starts_again_on_its_data() {
 }
 
 /// A member that was removed while it was down learns that from the first peer that it dials.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_member_removed_while_it_was_down_is_told_by_the_others() {
     let mut cluster = TestCluster::started(3).await;
     let goes = (cluster.leader().await + 1) % 3;
@@ -121,7 +119,7 @@ async fn a_member_removed_while_it_was_down_is_told_by_the_others() {
     assert!(matches!(Node::start(&cluster.configs[goes]), Err(StartError::Removed { .. })));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_leader_that_is_asked_to_remove_itself_answers_hands_over_and_ends() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
@@ -133,7 +131,7 @@ async fn a_leader_that_is_asked_to_remove_itself_answers_hands_over_and_ends() {
     put_until_done(&cluster.handle(asked), "k", "v").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn removing_the_leader_through_a_follower_is_answered() {
     let mut cluster = TestCluster::started(4).await;
     let asked = cluster.handle((cluster.leader().await + 1) % 4);
@@ -148,7 +146,7 @@ async fn removing_the_leader_through_a_follower_is_answered() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_change_that_went_to_a_dead_leader_is_made_by_the_next() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
@@ -158,14 +156,14 @@ async fn a_change_that_went_to_a_dead_leader_is_made_by_the_next() {
     assert_eq!(standing(&asked, node), None);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_follower_that_is_asked_to_remove_itself_answers() {
     let cluster = TestCluster::started(3).await;
     let asked = cluster.handle((cluster.leader().await + 1) % 3);
     assert_eq!(asked.reconfigure(&[Change::Remove { node: asked.id() }], TIMEOUT).await, Ok(()));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn every_member_is_replaced_by_another_and_one_that_slept_through_it_wakes_up() {
     let mut cluster = TestCluster::started(3).await;
     put_ok(&cluster.handle(0), "old", "v").await;
@@ -187,7 +185,7 @@ async fn every_member_is_replaced_by_another_and_one_that_slept_through_it_wakes
 }
 
 /// Its log is compacted: what the joiner needs is only in a checkpoint.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_member_may_join_long_after_the_beginning_and_restart_in_between() {
     let mut cluster = TestCluster::new(1);
     cluster.configs[0].checkpoint_entries = 50;
@@ -212,7 +210,7 @@ async fn a_member_may_join_long_after_the_beginning_and_restart_in_between() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_member_moves_to_another_address() {
     let mut cluster = TestCluster::started(3).await;
     let moves = (cluster.leader().await + 1) % 3;
@@ -231,7 +229,7 @@ async fn a_member_moves_to_another_address() {
     assert_eq!(members.iter().find(|member| member.id == node).unwrap().peer_urls, urls);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn whoever_was_not_added_or_lost_its_data_is_told_so() {
     let mut cluster = TestCluster::started(1).await;
     let (stranger, _) = cluster.describe_joiner();
@@ -250,7 +248,7 @@ async fn whoever_was_not_added_or_lost_its_data_is_told_so() {
 }
 
 /// A lost `member/identity` is restored from the log and the other members.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_damaged_identity_is_named_and_can_be_moved_away() {
     let mut cluster = TestCluster::started(1).await;
     let joined = cluster.join(0, false).await;
@@ -270,7 +268,7 @@ async fn a_damaged_identity_is_named_and_can_be_moved_away() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_leader_that_stops_hands_over_first() {
     let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
@@ -283,7 +281,7 @@ async fn a_leader_that_stops_hands_over_first() {
 }
 
 /// A member without its data may have forgotten a vote.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_founder_that_lost_its_data_is_not_let_in_again() {
     let mut cluster = TestCluster::started(3).await;
     cluster.kill(2);
@@ -294,7 +292,7 @@ async fn a_founder_that_lost_its_data_is_not_let_in_again() {
 }
 
 /// Quorum loss: one of three is left, and an operator makes it the only member.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_lone_survivor_goes_on_when_it_is_told_to_and_the_others_are_told_so() {
     let mut cluster = TestCluster::started(3).await;
     for index in 0..50 {
@@ -333,7 +331,7 @@ async fn a_lone_survivor_goes_on_when_it_is_told_to_and_the_others_are_told_so()
     assert_eq!(get(&cluster.handle(joined), "alone").await.as_deref(), Some("v"));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_leader_hands_over_to_whom_it_is_told() {
     let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;

@@ -1,11 +1,9 @@
 //! A planted consensus bug stops its replica by a named invariant, before any client gets a wrong answer. Each scenario also runs
 //! without the bug, and then stops nothing.
 
-mod common;
-
 use std::time::Instant;
 
-use common::{TIMEOUT, TestCluster, WAIT_MAX, get_local, put};
+use crate::common::{TIMEOUT, TestCluster, WAIT_MAX, get_local, put};
 use etcd_store::{Handle, NodeError, ProposeError, ReadError};
 use leader_log::Planted;
 
@@ -15,44 +13,44 @@ const SUSPECT: usize = 0;
 /// How many keys a client writes and reads back in one scenario.
 const ROUNDS: usize = 10;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_leader_that_counts_its_unsynced_copy_stops_before_it_acknowledges() {
     let mut cluster = led_by_suspect(1, Some(Planted::CountsUnsynced));
     assert_eq!(run_client(&cluster, SUSPECT).await, Err(Stopped));
     assert_stopped_by(&mut cluster, "CommitByQuorum").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_leader_that_skips_its_read_round_stops_before_it_answers() {
     let mut cluster = led_by_suspect(3, Some(Planted::ReadsWithoutRound));
     assert_eq!(run_client(&cluster, SUSPECT).await, Err(Stopped));
     assert_stopped_by(&mut cluster, "ReadIndexCoversCommit").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_correct_leader_is_not_stopped() {
     for size in [1, 3] {
         assert_nothing_stops(&led_by_suspect(size, None), SUSPECT).await;
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_follower_that_acknowledges_before_its_sync_stops_alone() {
     assert_follower_stops_alone(Planted::AcksBeforeDurable, "DurableBeforeReply").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_follower_that_applies_before_its_sync_stops_alone() {
     assert_follower_stops_alone(Planted::EmitsEarly, "DurableBeforeApply").await;
 }
 
 /// The core's own state is consistent here. It is the apply thread that notices the gap.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_follower_that_skips_its_replay_stops_alone() {
     assert_follower_stops_alone(Planted::NeverReplays, "ApplyInOrder").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_correct_follower_is_not_stopped() {
     assert_nothing_stops(&with_lagging_suspect(None).await, 1).await;
 }

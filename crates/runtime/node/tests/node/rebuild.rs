@@ -1,18 +1,16 @@
 //! A damaged state is found and rebuilt, from the log or from peers; the only copy is never given up.
 
-mod common;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use common::{TestCluster, WAIT_MAX, get, get_local, put, put_until_done, until};
+use crate::common::{TestCluster, WAIT_MAX, get, get_local, put, put_until_done, until};
 use consensus_dispatch::ProtocolName;
 use etcd_store::{Handle, Node, NodeError, StartError, StateFault};
 
 const KEYS: usize = 40;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn the_scrub_finds_damage_and_a_lone_member_rebuilds_from_its_log() {
     let mut cluster = filled(TestCluster::new(1)).await;
     cluster.stop(0).await;
@@ -22,7 +20,7 @@ async fn the_scrub_finds_damage_and_a_lone_member_rebuilds_from_its_log() {
     assert_rebuilt(&cluster, 0).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_state_that_does_not_open_is_rebuilt_from_peers_under_every_protocol() {
     for protocol in [ProtocolName::Raft, ProtocolName::MultiPaxos, ProtocolName::Vsr, ProtocolName::Zab] {
         let mut cluster = compacting(3);
@@ -39,7 +37,7 @@ async fn a_state_that_does_not_open_is_rebuilt_from_peers_under_every_protocol()
 }
 
 /// No entry follows the failure, so the apply thread never meets it.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn an_idle_member_whose_engine_cannot_write_stops_and_needs_no_rebuild() {
     let mut cluster = TestCluster::new(1);
     cluster.configs[0].scrub_bytes_per_second = 0;
@@ -61,7 +59,7 @@ async fn an_idle_member_whose_engine_cannot_write_stops_and_needs_no_rebuild() {
 }
 
 /// Its initial membership has no other member.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn the_founder_of_a_grown_cluster_rebuilds_from_those_who_joined() {
     let mut cluster = filled(compacting(1)).await;
     cluster.join(0, false).await;
@@ -74,7 +72,7 @@ async fn the_founder_of_a_grown_cluster_rebuilds_from_those_who_joined() {
     assert_rebuilt(&cluster, 0).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_leader_whose_read_meets_damage_hands_over_and_rebuilds() {
     let mut cluster = damaged_unnoticed(3).await;
     let started = Instant::now();
@@ -89,7 +87,7 @@ async fn a_leader_whose_read_meets_damage_hands_over_and_rebuilds() {
     assert_rebuilt(&cluster, 0).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_member_that_the_quorum_needs_keeps_its_state_until_the_others_are_back() {
     let mut cluster = damaged_unnoticed(3).await;
     cluster.kill(2);
@@ -107,7 +105,7 @@ async fn a_member_that_the_quorum_needs_keeps_its_state_until_the_others_are_bac
 }
 
 /// Nobody can send a whole state, so the first rebuild never ends. A second one would stop all writes.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn when_every_state_is_damaged_a_quorum_keeps_theirs() {
     let mut cluster = damaged_unnoticed(3).await;
     for index in 1..3 {
@@ -122,7 +120,7 @@ async fn when_every_state_is_damaged_a_quorum_keeps_theirs() {
     put_until_done(&cluster.handle(1), "still written", "v").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn damage_that_stops_an_entry_from_being_applied_is_rebuilt() {
     let mut cluster = damaged_unnoticed(3).await;
     fill_through(&cluster.handle(1)).await;
@@ -130,7 +128,7 @@ async fn damage_that_stops_an_entry_from_being_applied_is_rebuilt() {
     assert_rebuilt(&cluster, 0).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn the_only_copy_is_served_as_far_as_it_can_be_and_never_removed() {
     let mut cluster = damaged_unnoticed(1).await;
     assert!(read_all(&cluster.handle(0)).is_err());
@@ -155,7 +153,7 @@ async fn the_only_copy_is_served_as_far_as_it_can_be_and_never_removed() {
     assert_eq!(files(&cluster.data_dir(0).join("member/damaged-state/1/keyspaces/1/tables")).len(), kept);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_disk_that_keeps_damaging_the_state_is_given_up_on() {
     let mut cluster = filled(TestCluster::new(1)).await;
     for _ in 0..3 {
@@ -174,7 +172,7 @@ async fn a_disk_that_keeps_damaging_the_state_is_given_up_on() {
     assert!(refusal(&cluster).contains("Replace the disk"));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_member_without_log_and_state_does_not_come_up_empty() {
     let mut cluster = filled(TestCluster::new(1)).await;
     cluster.stop(0).await;

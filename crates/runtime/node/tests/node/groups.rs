@@ -1,10 +1,8 @@
 //! Several groups on each member, which share its workers and, from cluster version 3, its connections.
 
-mod common;
-
 use std::time::{Duration, Instant};
 
-use common::{TestCluster, WAIT_MAX, get, get_local, put_until_done, until};
+use crate::common::{TestCluster, WAIT_MAX, get, get_local, put_until_done, until};
 use consensus::{Member, Membership, Standing};
 use etcd_store::{Handle, MemberContext, Node, Storage};
 use node::{GroupConfig, Version};
@@ -90,7 +88,7 @@ impl Groups {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn quiescent_groups_replace_a_dead_leader_quiesce_without_it_and_catch_it_up() {
     let mut groups = Groups::started(4, Version::SUPPORTED).await;
     groups.until_quiescent().await;
@@ -113,7 +111,7 @@ async fn quiescent_groups_replace_a_dead_leader_quiesce_without_it_and_catch_it_
         .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_leader_that_stops_on_a_living_member_is_replaced_in_its_group_alone() {
     let mut groups = Groups::started(2, Version::SUPPORTED).await;
     groups.until_quiescent().await;
@@ -123,7 +121,7 @@ async fn a_leader_that_stops_on_a_living_member_is_replaced_in_its_group_alone()
     assert_eq!(groups.handle(1, 0).epoch(), epoch);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn running_groups_move_to_the_shared_connections_when_the_version_is_raised() {
     let groups = Groups::started(2, Version(2)).await;
     let sharing = || {
@@ -145,7 +143,7 @@ async fn running_groups_move_to_the_shared_connections_when_the_version_is_raise
 }
 
 /// `SharedReaderNeverWaits`. The stuck replica is sent more than it may queue, and more than its credit.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_replica_whose_apply_is_stuck_takes_in_a_bounded_amount_and_holds_up_no_other_group() {
     const VALUES: u64 = 56;
     let groups = Groups::started(2, Version::SUPPORTED).await;

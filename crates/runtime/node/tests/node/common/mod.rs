@@ -1,8 +1,5 @@
-//! A cluster of real nodes in this process: loopback sockets, real files, nothing simulated.
+//! A cluster of real nodes in this process, with loopback sockets and files.
 
-#![allow(dead_code, reason = "each test binary uses its part")]
-
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -31,9 +28,8 @@ impl TestCluster {
     /// Describes `size` members that keep their data in a temporary directory; starts none.
     pub fn new(size: usize) -> TestCluster {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let ports = free_ports(size);
         let members = (0..size)
-            .map(|index| (format!("n{index}"), vec![format!("http://127.0.0.1:{}", ports[index])]))
+            .map(|index| (format!("n{index}"), vec![format!("http://{}", sim_test::free_address())]))
             .collect();
         let cluster = Cluster::new(members, "test").expect("members differ");
         let configs: Vec<Config> = (0..size)
@@ -68,7 +64,7 @@ impl TestCluster {
     /// Describes one more member, which is to join the running ones; returns its index and its peer URLs.
     pub fn describe_joiner(&mut self) -> (usize, Vec<String>) {
         let index = self.configs.len();
-        let url = format!("http://127.0.0.1:{}", free_ports(1)[0]);
+        let url = format!("http://{}", sim_test::free_address());
         let mut members: Vec<_> = self.configs[0].cluster.members.iter().map(named).collect();
         members.extend(self.configs.iter().skip(members.len()).map(|joined| named(own(joined))));
         members.push((format!("n{index}"), vec![url.clone()]));
@@ -250,11 +246,4 @@ pub fn get_local(handle: &Handle, key: &str) -> Option<String> {
     };
     let (_, response) = handle.reader().range(&request).expect("the state is readable");
     response.kvs.first().map(|kv| String::from_utf8(kv.value.to_vec()).expect("text"))
-}
-
-/// Ports that were free a moment ago.
-fn free_ports(count: usize) -> Vec<u16> {
-    let listeners: Vec<TcpListener> =
-        (0..count).map(|_| TcpListener::bind("127.0.0.1:0").expect("a free port")).collect();
-    listeners.iter().map(|listener| listener.local_addr().expect("bound").port()).collect()
 }

@@ -1,14 +1,12 @@
 //! A healthy cluster: writes and reads through any node, events, leases, stopping and starting again.
 
-mod common;
-
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use common::{TIMEOUT, TestCluster, WAIT_MAX, get, get_local, put, put_ok, until};
+use crate::common::{TIMEOUT, TestCluster, WAIT_MAX, get, get_local, put, put_ok, until};
 use etcd_store::{Next, ProposeError, ReadError, Storage};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_single_node_in_memory_serves() {
     let mut cluster = TestCluster::new(1);
     cluster.configs[0].storage = Storage::Ephemeral;
@@ -21,7 +19,7 @@ async fn a_single_node_in_memory_serves() {
     cluster.stop(0).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn any_node_writes_and_any_node_reads_what_was_acknowledged() {
     let cluster = TestCluster::started(3).await;
     for round in 0..20 {
@@ -35,7 +33,7 @@ async fn any_node_writes_and_any_node_reads_what_was_acknowledged() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn concurrent_writers_each_get_their_own_revision() {
     let cluster = TestCluster::started(3).await;
     let tasks: Vec<_> = (0..300)
@@ -56,7 +54,7 @@ async fn concurrent_writers_each_get_their_own_revision() {
 }
 
 /// A `Subscription` delivers events in order, without gaps, and never lags behind `Handle::revision`.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn subscribers_see_every_revision_in_order() {
     let cluster = TestCluster::started(3).await;
     let mut subscription = cluster.handle(1).subscribe();
@@ -75,7 +73,7 @@ async fn subscribers_see_every_revision_in_order() {
     assert!(cluster.handle(1).revision() >= first + 49);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_slow_subscriber_learns_that_it_missed_something() {
     let mut cluster = TestCluster::new(1);
     cluster.configs[0].storage = Storage::Ephemeral;
@@ -90,7 +88,7 @@ async fn a_slow_subscriber_learns_that_it_missed_something() {
 }
 
 /// Any node accepts keep-alives, an unknown lease has no time to live, and an expired one is revoked.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn leases_live_while_renewed_and_then_take_their_keys_with_them() {
     let cluster = TestCluster::started(3).await;
     let grant = etcd_machine::Command::LeaseGrant { id: 7, ttl_seconds: 1 };
@@ -121,7 +119,7 @@ async fn leases_live_while_renewed_and_then_take_their_keys_with_them() {
 }
 
 /// More leases expire than one command revokes. The rest are revoked by later commands.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn leases_that_run_out_together_all_go() {
     let cluster = TestCluster::started(1).await;
     let leases = 1..=500;
@@ -134,7 +132,7 @@ async fn leases_that_run_out_together_all_go() {
     until("all are revoked", || left() == 0).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn members_publish_their_names_and_client_urls() {
     let cluster = TestCluster::started(3).await;
     cluster.handle(0).read_barrier(TIMEOUT).await.unwrap();
@@ -145,7 +143,7 @@ async fn members_publish_their_names_and_client_urls() {
 }
 
 /// A clean stop leaves a complete checkpoint: the next start replays little and loses nothing.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_stopped_cluster_comes_back_with_everything() {
     let mut cluster = TestCluster::started(3).await;
     for index in 0..50 {
@@ -162,7 +160,7 @@ async fn a_stopped_cluster_comes_back_with_everything() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn requests_to_a_stopped_node_are_told_so() {
     let mut cluster = TestCluster::started(1).await;
     let handle = cluster.handle(0);

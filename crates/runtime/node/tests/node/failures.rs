@@ -1,20 +1,18 @@
 //! Nodes that die, fall behind, come back, or find their disk damaged. Nothing acknowledged is lost.
 
-mod common;
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use crate::common::{TIMEOUT, TestCluster, WAIT_MAX, get, get_local, put, put_ok, put_until_done, until};
 use bytes::Bytes;
-use common::{TIMEOUT, TestCluster, WAIT_MAX, get, get_local, put, put_ok, put_until_done, until};
 use consensus::Role;
 use etcd_store::{Cluster, Next, Node, NodeError, StartError, StateEngine, Storage};
 use storage::{Engine, Space, View, WriteBatch};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn writes_go_on_without_the_leader_and_it_catches_up_when_it_is_back() {
     let mut cluster = TestCluster::started(3).await;
     for round in 0..3 {
@@ -31,7 +29,7 @@ async fn writes_go_on_without_the_leader_and_it_catches_up_when_it_is_back() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn all_three_may_die_at_once_in_the_middle_of_writes() {
     let mut cluster = TestCluster::started(3).await;
     for round in 0..3 {
@@ -66,7 +64,7 @@ async fn all_three_may_die_at_once_in_the_middle_of_writes() {
 }
 
 /// The submitter's retries never execute a command twice (`AtMostOnce`). Every put of one key raises its version by one.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_command_retried_across_leaders_executes_once() {
     let mut cluster = TestCluster::started(3).await;
     let mut proposed = 0;
@@ -96,7 +94,7 @@ async fn a_command_retried_across_leaders_executes_once() {
     assert_eq!(acknowledged, proposed, "the survivor lived and could wait, so every outcome became known");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_follower_that_is_far_behind_gets_a_checkpoint() {
     let mut cluster = TestCluster::new(3);
     for config in &mut cluster.configs {
@@ -133,7 +131,7 @@ async fn a_follower_that_is_far_behind_gets_a_checkpoint() {
 }
 
 /// "Protocol-Aware Recovery": a record that was acknowledged and is damaged is neither forgotten nor fatal.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_flipped_bit_in_the_log_is_repaired_from_peers() {
     let mut cluster = TestCluster::started(3).await;
     for index in 0..50 {
@@ -171,7 +169,7 @@ fn flip_a_bit_of_the_log(cluster: &TestCluster, index: usize) {
 }
 
 /// Arbitrary bytes on the peer port close that connection, and affect nothing else.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn garbage_on_the_peer_port_is_hung_up_on() {
     let cluster = TestCluster::started(3).await;
     let address = cluster.configs[0].listen_peers[0].trim_start_matches("http://").to_owned();
@@ -197,7 +195,7 @@ async fn garbage_on_the_peer_port_is_hung_up_on() {
     assert_eq!(get(&cluster.handle(2), "k").await.as_deref(), Some("v"));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_member_of_another_cluster_is_not_listened_to() {
     let mut cluster = TestCluster::started(3).await;
     cluster.kill(2);
@@ -215,7 +213,7 @@ async fn a_member_of_another_cluster_is_not_listened_to() {
     assert_eq!(get(&cluster.handle(2), "k").await.as_deref(), Some("v"));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_data_directory_of_someone_else_is_refused_by_name() {
     let mut cluster = TestCluster::started(3).await;
     let text = |error: StartError| {
@@ -253,7 +251,7 @@ async fn a_data_directory_of_someone_else_is_refused_by_name() {
 }
 
 /// A state that differs from what its log produces is found by comparing digests, and its member stops.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_member_whose_state_is_odd_ends_and_the_others_go_on() {
     let mut cluster = TestCluster::new(3);
     cluster.configs.iter_mut().for_each(|config| config.audit_entries = 20);
@@ -277,7 +275,7 @@ async fn a_member_whose_state_is_odd_ends_and_the_others_go_on() {
 }
 
 /// The others compare before the diverged member has a digest, and it has stopped when they ask again. So it must notify them.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn the_others_learn_of_an_odd_member_that_is_the_last_to_compare() {
     let mut cluster = TestCluster::new(3);
     cluster.configs.iter_mut().for_each(|config| config.audit_entries = 50);
@@ -297,7 +295,7 @@ async fn the_others_learn_of_an_odd_member_that_is_the_last_to_compare() {
 }
 
 /// With one against one there is no majority, so neither member serves keys. Both still accept administrative requests.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn two_members_that_differ_raise_an_alarm_and_serve_no_key() {
     let mut cluster = TestCluster::new(2);
     cluster.configs.iter_mut().for_each(|config| config.audit_entries = 20);

@@ -1,12 +1,10 @@
 //! A member that starts again is not ready before it has applied all that it had applied before.
 
-mod common;
-
-use common::{TestCluster, get, get_local, put_ok, until};
+use crate::common::{TestCluster, get, get_local, put_ok, until};
 use consensus::{FaultModel, Waiting};
 use consensus_dispatch::ProtocolName;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_killed_member_waits_for_a_quorum_and_is_then_where_it_was() {
     for &protocol in ProtocolName::ALL {
         let fault = protocol.capabilities().fault;
@@ -43,7 +41,7 @@ async fn a_killed_member_waits_for_a_quorum_and_is_then_where_it_was() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_cluster_of_one_needs_nobody() {
     let mut cluster = TestCluster::started(1).await;
     put_ok(&cluster.handle(0), "k", "v").await;
@@ -54,7 +52,7 @@ async fn a_cluster_of_one_needs_nobody() {
 }
 
 /// Nothing on an empty disk says how far this member once was.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_member_with_an_empty_disk_waits_too_and_one_that_served_goes_on_without_a_leader() {
     let mut cluster = TestCluster::started(3).await;
     put_ok(&cluster.handle(0), "k", "v").await;
