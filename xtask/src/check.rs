@@ -8,7 +8,9 @@
 
 mod audit;
 mod change;
+pub mod code;
 mod failure;
+pub mod history;
 mod jobs;
 pub mod results;
 pub mod row;
@@ -21,13 +23,14 @@ use anyhow::ensure;
 use clap::{ArgGroup, Args};
 
 use self::change::Change;
+use self::history::History;
 pub use self::jobs::execute;
 use self::results::Results;
 use self::row::{Row, Selected, Tier};
 use self::table::TABLE;
 
 #[derive(Args)]
-#[command(arg_required_else_help = true, group = ArgGroup::new("rows").args(["names", "changed", "gate", "full"]))]
+#[command(arg_required_else_help = true, group = ArgGroup::new("rows").args(["names", "changed", "gate", "full", "stalest"]))]
 pub struct CheckArgs {
     /// Checks such as `redis/crashes`, or groups such as `redis`
     names: Vec<String>,
@@ -40,6 +43,9 @@ pub struct CheckArgs {
     /// The gate and all the long checks
     #[arg(long)]
     full: bool,
+    /// The long checks that have not passed on this code, for about this long: failures first, then the oldest results
+    #[arg(long, value_name = "MINUTES")]
+    stalest: Option<u64>,
     /// Repeat what failed or was not run; with a selection, leave out what passed when it last ran
     #[arg(long)]
     again: bool,
@@ -53,13 +59,19 @@ pub struct CheckArgs {
 pub fn run(args: &CheckArgs) -> anyhow::Result<()> {
     let change = args.changed.as_ref().map(|base| Change::since(base.as_deref())).transpose()?;
     let up_to = |tier| TABLE.iter().filter(|row| row.tier <= tier).map(Row::whole).collect();
-    let mut selection = match &change {
-        Some(change) => change.selection(),
-        None if args.gate => up_to(Tier::Gate),
-        None if args.full => up_to(Tier::Full),
-        None if !args.names.is_empty() => named(&args.names)?,
-        None if args.again => Results::load()?.selection(),
-        None => up_to(Tier::Evidence),
+    // The checks of a change and the gate leave the checkout as it is.
+    let history = if change.is_some() || args.gate { None } else { Some(History::load()?) };
+    let mut selection = match (&change, history.as_ref().zip(args.stalest)) {
+        (Some(change), _) => change.selection(),
+        (_, Some((history, minutes))) => {
+            println!("{}\n", history.summary());
+            history.stalest(minutes.saturating_mul(60)).into_iter().map(Row::whole).collect()
+        }
+        _ if args.gate => up_to(Tier::Gate),
+        _ if args.full => up_to(Tier::Full),
+        _ if !args.names.is_empty() => named(&args.names)?,
+        _ if args.again => Results::load()?.selection(),
+        _ => up_to(Tier::Evidence),
     };
     if args.again {
         let results = Results::load()?;
@@ -74,7 +86,7 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<()> {
             .try_for_each(|selected| writeln!(std::io::stdout(), "{selected}"))
             .map_err(Into::into)
     } else {
-        runner::run(jobs::plan(selection))
+        runner::run(jobs::plan(selection), history)
     };
     if let Some(change) = change {
         change.print_left_out();

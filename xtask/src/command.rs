@@ -1,7 +1,7 @@
 //! Running other programs in the workspace's root, so that what they print is what a person would see.
 
 use std::ffi::OsString;
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
@@ -125,6 +125,25 @@ pub fn sha256(file: &Path) -> anyhow::Result<String> {
     let words: &[&str] = if cfg!(target_os = "macos") { &["shasum", "-a", "256"] } else { &["sha256sum"] };
     let printed = output(Command::new(words[0]).args(&words[1..]).stdin(File::open(file)?))?;
     Ok(printed.split(' ').next().context("sha256sum printed nothing")?.to_owned())
+}
+
+/// Today's date in UTC, as in `2026-01-31`.
+///
+/// # Errors
+/// `date` fails.
+pub fn today() -> anyhow::Result<String> {
+    Ok(output(Command::new("date").args(["-u", "+%Y-%m-%d"]))?.trim_end().to_owned())
+}
+
+/// Replaces a file in one step, so that an interruption leaves the old text or the new one.
+///
+/// # Errors
+/// It cannot be written.
+pub fn replace_file(path: &Path, text: &str) -> anyhow::Result<()> {
+    let draft = path.with_extension(format!("{}.tmp", std::process::id()));
+    fs::write(&draft, text)
+        .and_then(|()| fs::rename(&draft, path))
+        .with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// How a command ended, and what it printed to both of its streams.

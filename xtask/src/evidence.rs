@@ -14,6 +14,7 @@ mod checks;
 mod comparison;
 mod coverage;
 mod figures;
+mod follow_up;
 mod maturity;
 pub mod outside;
 pub mod pages;
@@ -21,7 +22,6 @@ mod programs;
 pub mod results;
 
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::Instant;
 
 use anyhow::ensure;
@@ -32,6 +32,7 @@ use report::campaign::Kind;
 use self::programs::{Program, Programs};
 use self::results::{Outcome, Record, Results, abbreviated};
 use crate::builds::{Build, SIM_CLUSTER};
+use crate::check::code::Code;
 use crate::check::results::{Entry, Verdict, summarize};
 use crate::check::row::{Row, Step};
 use crate::check::table::TABLE;
@@ -42,10 +43,10 @@ const CAMPAIGN_MINUTES_MAX: u32 = 15;
 #[derive(Args)]
 #[command(group = ArgGroup::new("built").args(["althing", "plain", "programs"]).multiple(true).requires("commit"))]
 pub struct EvidenceArgs {
-    /// Only these parts [default: all that have not passed at this commit]
+    /// Only these parts [default: all that have not passed on the code that they guard]
     #[arg(value_parser = PossibleValuesParser::new(Part::all().map(Part::name)))]
     parts: Vec<String>,
-    /// Only the checks that Stable needs besides the part `cluster`, as far as they have not passed at this commit
+    /// Only the checks that Stable needs besides the campaigns, as far as they have not passed on the code that they guard
     #[arg(long, conflicts_with = "parts")]
     maturity: bool,
     /// Test this optimised build, instead of making the package's binary
@@ -102,7 +103,7 @@ pub fn run(args: &EvidenceArgs) -> anyhow::Result<()> {
     let mut parts = Vec::new();
     for part in Part::all().filter(|part| !args.maturity || part.is_check()) {
         if args.parts.is_empty() && is_done(part, &results, &mut programs)? {
-            println!("{} has already passed at this commit", part.name());
+            println!("{} has already passed on this code", part.name());
         } else if args.parts.is_empty() || args.parts.iter().any(|name| name == part.name()) {
             parts.push(part);
         }
@@ -164,7 +165,8 @@ pub fn run_row(row: &'static Row) -> anyhow::Result<()> {
 
 /// A check that has passed on another kind of build runs again.
 fn is_done(part: Part, results: &Results, programs: &mut Programs) -> anyhow::Result<bool> {
-    let has_passed = results.has_passed(part.name(), &programs.commit(part.server())?);
+    let code = Code::at(&programs.commit(part.server())?)?.fingerprint(part.row);
+    let has_passed = results.has_passed(part.name(), &code);
     if !has_passed || !part.is_check() {
         return Ok(has_passed);
     }
@@ -175,25 +177,28 @@ fn is_done(part: Part, results: &Results, programs: &mut Programs) -> anyhow::Re
 fn run_and_save(part: Part, commit: String, programs: &Programs, args: &EvidenceArgs) -> anyhow::Result<()> {
     let identity = programs.identity(part.server())?;
     let version = Some(identity.version);
+    let code = Some(Code::at(&commit)?.fingerprint(part.row));
     let sha256 = Some(command::sha256(programs.path(part.server()))?);
     let mut outcome = part.run(programs, &commit, args).unwrap_or_else(|error| {
         eprintln!("error: {error:#}");
         Outcome::default()
     });
     let has_passed = outcome.has_passed;
-    let date = command::output(Command::new("date").args(["-u", "+%Y-%m-%d"]))?.trim_end().to_owned();
+    let date = command::today()?;
     let cores = std::thread::available_parallelism()?.get();
     let skipped =
         campaigns::protocol_names().filter(|name| part.kind() == Some(Kind::Sim) && !args.selects(name));
     let mut results = Results::load()?;
     let earlier = results.earlier_commits(part.name(), &commit, skipped);
     if part.kind() == Some(Kind::Cluster)
-        && let Some(last) = results.0.remove(part.name()).filter(|last| last.version == version)
+        && let Some(last) = results.0.remove(part.name()).filter(|last| last.code == code)
     {
-        outcome.coverage.inherit(last.outcome.coverage);
+        outcome.coverage.add(&last.outcome.coverage);
     }
     let build = Some(identity.build);
-    Results::save(part.name(), Record { commit, earlier, version, build, sha256, date, cores, outcome })?;
+    let record =
+        Record { commit, code, is_expired: false, earlier, version, build, sha256, date, cores, outcome };
+    Results::save(part.name(), record)?;
     pages::write()?;
     ensure!(has_passed, "{} is recorded as failed", part.name());
     Ok(())

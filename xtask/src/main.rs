@@ -129,7 +129,11 @@ fn run(task: Task) -> anyhow::Result<ExitCode> {
         Task::Job { name, scope } => return check::execute(&name, scope),
         Task::Evidence(args) => evidence::run(&args),
         Task::Notices { dir } => package::notices::write(&dir),
-        Task::Package { binary } => package::run(binary).map(drop),
+        Task::Package { binary } => {
+            package::run(binary)?;
+            println!("\n{}", check::history::History::load()?.summary());
+            Ok(())
+        }
         Task::Web => web::update(),
         Task::Dist => dist::build(),
         Task::Sim { arguments } => tasks::sim(&arguments),

@@ -11,11 +11,11 @@ use crate::command::{cargo_program, run, target_dir};
 /// The first release, which serves only etcd.
 pub const FIRST: &str = "d6473f4";
 
-/// The release before the latest, 0.5.0.
-pub const PREVIOUS: &str = "c1bf6675";
+/// The release before the latest, 0.6.0.
+pub const PREVIOUS: &str = "ff719971";
 
-/// The latest release, 0.6.0.
-pub const LATEST: &str = "ff719971";
+/// The latest release, 0.7.0.
+pub const LATEST: &str = "856c4570";
 
 /// Where a released `althing` is kept.
 pub fn path(commit: &str) -> PathBuf {
@@ -39,12 +39,16 @@ pub fn build(commit: &str) -> anyhow::Result<()> {
     let build_dir = target_dir().join("released/build");
     let mut cargo = Command::new(cargo_program());
     cargo.args(["build", "--locked", "--manifest-path"]).arg(source.path().join("Cargo.toml"));
-    // Only the latest is a baseline for speed. The earlier ones have settings that compile sooner.
+    // Only the latest is a baseline for speed. A development build compiles sooner.
     let built = if commit == LATEST {
         cargo.arg("--release");
         "release/althing"
     } else {
-        cargo.arg("--config").arg(source.path().join(".cargo/server.toml"));
+        // Releases up to 0.5.0 keep the settings of a development server in a file of their own.
+        let settings = source.path().join(".cargo/server.toml");
+        if settings.is_file() {
+            cargo.arg("--config").arg(settings);
+        }
         "debug/althing"
     };
     run(cargo

@@ -14,7 +14,7 @@ use crate::needs::{self, Need};
 const HELP: [&str; 2] = ["--help", "-h"];
 
 /// The benchmarks that generate load in their own process, which must be optimised. The others start clients.
-const LOADING_IN_PROCESS: [&str; 3] = ["complaints", "peers", "transactions"];
+const LOADING_IN_PROCESS: [&str; 2] = ["peers", "transactions"];
 
 /// `althing sim`, or after `cluster` the simulation of the whole server.
 ///

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 
 use crate::command::{cargo_program, output, root, run};
 
@@ -12,7 +12,9 @@ use crate::command::{cargo_program, output, root, run};
 #[derive(Deserialize)]
 pub struct Crate {
     pub name: String,
-    manifest_path: PathBuf,
+    /// Its manifest's folder, relative to the root.
+    #[serde(rename = "manifest_path", deserialize_with = "folder_of_manifest")]
+    dir: PathBuf,
     dependencies: Vec<Dependency>,
 }
 
@@ -25,9 +27,13 @@ struct Dependency {
 impl Crate {
     /// Its folder, relative to the root.
     pub fn dir(&self) -> &Path {
-        let dir = self.manifest_path.parent().expect("a manifest lies in a folder");
-        dir.strip_prefix(root()).unwrap_or(dir)
+        &self.dir
     }
+}
+
+fn folder_of_manifest<'de, D: Deserializer<'de>>(input: D) -> Result<PathBuf, D::Error> {
+    let dir = PathBuf::deserialize(input)?.with_file_name("");
+    Ok(dir.strip_prefix(root()).unwrap_or(&dir).to_owned())
 }
 
 /// # Errors
@@ -44,6 +50,19 @@ pub fn crates() -> anyhow::Result<Vec<Crate>> {
 /// The innermost crate whose folder has this file.
 pub fn owner<'a>(crates: &'a [Crate], file: &str) -> Option<&'a Crate> {
     crates.iter().filter(|it| Path::new(file).starts_with(it.dir())).max_by_key(|it| it.dir())
+}
+
+/// The crates that an edit of this file changes: its owner, or all that share it.
+pub fn built_from(crates: &[Crate], file: &str) -> BTreeSet<String> {
+    if let Some(owner) = owner(crates, file) {
+        return BTreeSet::from([owner.name.clone()]);
+    }
+    if ![".rs", "Cargo.toml", "Cargo.lock", ".cargo/config.toml"].iter().any(|it| file.ends_with(it)) {
+        return BTreeSet::new();
+    }
+    // The crates below its folder share it.
+    let folder = Path::new(file.trim_start_matches(".cargo/")).with_file_name("");
+    crates.iter().filter(|it| it.dir().starts_with(&folder)).map(|it| it.name.clone()).collect()
 }
 
 /// These crates, and all whose code or tests are compiled with one of them.

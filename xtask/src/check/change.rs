@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 
 use anyhow::Context;
@@ -49,20 +48,7 @@ impl Change {
     /// Cargo cannot read the manifests.
     pub fn of(files: Vec<String>) -> anyhow::Result<Change> {
         let workspace = workspace::crates()?;
-        let mut crates = BTreeSet::new();
-        for file in &files {
-            if let Some(owner) = workspace::owner(&workspace, file) {
-                crates.insert(owner.name.clone());
-            } else if [".rs", "Cargo.toml", "Cargo.lock", ".cargo/config.toml"]
-                .iter()
-                .any(|it| file.ends_with(it))
-            {
-                // The crates below its folder share it.
-                let folder = Path::new(file.trim_start_matches(".cargo/")).with_file_name("");
-                let below = workspace.iter().filter(|it| it.dir().starts_with(&folder));
-                crates.extend(below.map(|it| it.name.clone()));
-            }
-        }
+        let crates = files.iter().flat_map(|file| workspace::built_from(&workspace, file)).collect();
         Ok(Change { files, crates, workspace })
     }
 
@@ -89,11 +75,8 @@ impl Change {
     }
 
     pub fn touches(&self, guard: &str) -> bool {
-        match Guard::parse(guard) {
-            Guard::Ending(ending) => self.files.iter().any(|file| file.ends_with(ending)),
-            Guard::Path(path) => self.files.iter().any(|file| Path::new(file).starts_with(path)),
-            Guard::Crate(name) => self.crates.contains(name),
-        }
+        let guard = Guard::parse(guard);
+        self.files.iter().any(|file| guard.covers(file, &self.crates))
     }
 
     /// Cargo's flags for the changed crates, their users, and the crates whose tests read a changed file.
@@ -145,14 +128,8 @@ impl Change {
         Some(wanted.collect::<Vec<_>>()).filter(|pages| !pages.is_empty())
     }
 
-    /// A row also guards the sources of its suites.
     fn is_guarded_by(&self, row: &Row) -> bool {
-        let suites =
-            row.suites().filter_map(|line| line.split(' ').next()).map(|name| name.replace('-', "_"));
-        let mut sources =
-            suites.flat_map(|it| [format!("src/{it}"), format!("src/{it}.rs"), format!("clients/{it}"), it]);
-        row.guards.iter().any(|guard| self.touches(guard))
-            || sources.any(|path| self.touches(&format!("testing/e2e/{path}")))
+        row.all_guards().iter().any(|guard| self.touches(guard))
     }
 }
 

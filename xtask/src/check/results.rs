@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::row::Selected;
 use super::table::TABLE;
-use crate::command::target_dir;
+use crate::command::{replace_file, target_dir};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -50,10 +50,7 @@ impl Results {
     /// # Errors
     /// The file cannot be written.
     pub fn save(&self) -> anyhow::Result<()> {
-        let draft = file().with_extension("tmp");
-        fs::write(&draft, serde_json::to_string_pretty(self)?)
-            .and_then(|()| fs::rename(&draft, file()))
-            .with_context(|| format!("cannot write {}", file().display()))
+        replace_file(&file(), &serde_json::to_string_pretty(self)?)
     }
 
     /// Replaces the results that `entry` outdates. A run of a part of a row says nothing about the rest.

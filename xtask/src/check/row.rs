@@ -1,5 +1,6 @@
 //! One row of the table of checks.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::process::Command;
 
@@ -169,6 +170,15 @@ impl Row {
         self.commands().filter_map(|command| command.strip_prefix("$e2e "))
     }
 
+    /// Its own guards, and the sources of its suites.
+    pub fn all_guards(&self) -> Vec<String> {
+        let suites = self.suites().filter_map(|line| line.split(' ').next()).map(|it| it.replace('-', "_"));
+        let sources =
+            suites.flat_map(|it| [format!("src/{it}"), format!("src/{it}.rs"), format!("clients/{it}"), it]);
+        let sources = sources.map(|path| format!("testing/e2e/{path}"));
+        self.guards.iter().map(|&guard| guard.to_owned()).chain(sources).collect()
+    }
+
     /// # Errors
     /// The machine lacks something that cannot be installed.
     pub fn provide_needs(&self) -> anyhow::Result<()> {
@@ -240,6 +250,17 @@ impl Guard<'_> {
             Some(ending) => Guard::Ending(ending),
             None if guard.contains(['/', '.']) => Guard::Path(guard),
             None => Guard::Crate(guard),
+        }
+    }
+
+    /// Whether it guards `file`, which belongs to `crates`.
+    pub fn covers(&self, file: &str, crates: &BTreeSet<String>) -> bool {
+        match *self {
+            Guard::Ending(ending) => file.ends_with(ending),
+            Guard::Path(path) => file
+                .strip_prefix(path.trim_end_matches('/'))
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with('/')),
+            Guard::Crate(name) => crates.contains(name),
         }
     }
 }

@@ -9,6 +9,7 @@ use std::{env, io, thread};
 use anyhow::Context;
 
 use super::failure::{self, Failure};
+use super::history::History;
 use super::jobs::{self, Job};
 use super::results::{self, Entry, Results, Verdict, duration};
 use super::row::Sharing;
@@ -35,6 +36,7 @@ struct Runner {
     finished: Vec<Entry>,
     failures: Vec<Failure>,
     saved: Results,
+    history: Option<History>,
     started: Instant,
     last_line: Instant,
 }
@@ -48,15 +50,15 @@ struct Running {
     started: Instant,
 }
 
-/// Runs all jobs. One that fails stops only those that need it.
+/// Runs all jobs. One that fails stops only those that need it. The results of the full tier also go into `history`.
 ///
 /// # Errors
 /// A job failed or was not run, or another run uses the same target directory.
-pub fn run(jobs: Vec<Job>) -> anyhow::Result<()> {
+pub fn run(jobs: Vec<Job>, history: Option<History>) -> anyhow::Result<()> {
     fs::create_dir_all(results::dir())?;
     let lock = File::create(results::dir().join("lock"))?;
     lock.try_lock().context("another `cargo xtask check` is running, and would share this one's ports")?;
-    let mut runner = Runner::new(jobs)?;
+    let mut runner = Runner::new(jobs, history)?;
     println!("The logs are in {}.", results::dir().display());
     while runner.finished.len() < runner.total {
         while let Some(job) = runner.take_next() {
@@ -74,7 +76,7 @@ pub fn run(jobs: Vec<Job>) -> anyhow::Result<()> {
 }
 
 impl Runner {
-    fn new(jobs: Vec<Job>) -> anyhow::Result<Runner> {
+    fn new(jobs: Vec<Job>, history: Option<History>) -> anyhow::Result<Runner> {
         let program = results::dir().join("xtask");
         fs::copy(env::current_exe()?, &program).with_context(|| {
             format!("cannot write {}; does a job of an earlier run go on?", program.display())
@@ -93,6 +95,7 @@ impl Runner {
             finished: Vec::new(),
             failures: Vec::new(),
             saved,
+            history,
             started: Instant::now(),
             last_line: Instant::now(),
         })
@@ -151,6 +154,9 @@ impl Runner {
     fn finish(&mut self, entry: Entry) -> anyhow::Result<()> {
         self.finished.push(entry.clone());
         self.say(&entry.to_string());
+        if let Some(history) = &mut self.history {
+            history.record(&entry)?;
+        }
         self.saved.record(entry);
         self.saved.save()
     }

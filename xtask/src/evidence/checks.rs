@@ -7,7 +7,8 @@ use anyhow::{Context, ensure};
 use serde::Deserialize;
 
 use super::coverage::Coverage;
-use super::maturity::CLIENT_FAULTS;
+use super::figures::Figures;
+use super::maturity::{CLIENT_FAULTS, USEFUL_PERCENT};
 use super::programs::{Program, Programs};
 use super::results::Outcome;
 use crate::check::row::{Row, Step};
@@ -56,8 +57,19 @@ pub(super) fn run(row: &Row, programs: &Programs) -> anyhow::Result<Outcome> {
     if row.name == CLIENT_FAULTS {
         return client_faults(command);
     }
-    command::run(&mut command)?;
-    Ok(Outcome { has_passed: true, ..Outcome::default() })
+    let finished = command::tee(command)?;
+    let figures = useful_work(&finished.output);
+    Ok(Outcome { has_passed: finished.status.success(), figures, ..Outcome::default() })
+}
+
+/// The lowest share of useful work that a check of overload has printed. Other checks print none.
+fn useful_work(output: &str) -> Figures {
+    let shares = output.lines().filter_map(|line| {
+        let (_, rest) = line.split_once("useful share: ")?;
+        rest.split_whitespace().next()?.parse::<f64>().ok()
+    });
+    let lowest = shares.map(|share| (share * 100.0).round() as u64).min();
+    lowest.map(|percent| (USEFUL_PERCENT.to_owned(), percent.into())).into_iter().collect()
 }
 
 /// The figures say how many promises were broken to each client.
@@ -72,4 +84,16 @@ fn client_faults(mut command: Command) -> anyhow::Result<Outcome> {
     let own = rows.into_iter().filter(|row| row.server == "Althing");
     let figures = own.map(|row| (row.client, row.broken_promises.len().into())).collect();
     Ok(Outcome { has_passed, figures, ..Outcome::default() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_share_of_useful_work_is_recorded() {
+        let figures = useful_work("useful share: 1.02\nok\n  useful share: 0.29 of the unloaded rate\n");
+        assert_eq!(figures[USEFUL_PERCENT], 29.into());
+        assert!(useful_work("ok\n").is_empty());
+    }
 }

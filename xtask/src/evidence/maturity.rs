@@ -1,4 +1,4 @@
-//! Judges each service by the five criteria of Stable. Only what was recorded for this version counts.
+//! Judges each service by the five criteria of Stable. A result counts only while the code that its row guards is unchanged.
 
 pub mod sections;
 mod services;
@@ -8,17 +8,36 @@ use report::campaign::{Campaign, Kind};
 pub use self::services::{CLIENT_FAULTS, SERVICES};
 use self::services::{DIRECTED_RUNS, Service};
 use super::coverage::Coverage;
+use super::follow_up;
 use super::results::{Record, Results};
 
-const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The figure of a check of overload: the rate of answered requests, in per cent of the rate without overload.
+pub const USEFUL_PERCENT: &str = "useful_percent";
 
-/// The part whose record sums up this version's campaigns of fresh seeds.
+/// The part whose record sums up the campaigns of fresh seeds on this code.
 const CAMPAIGNS: &str = "cluster";
 
-/// This version's results.
+/// The campaigns that every service needs besides: the part, its lines in the ledger, and its name in the table.
+const SHARED_CAMPAIGNS: [(&str, Kind, &str); 2] =
+    [("sim", Kind::Sim, "protocol simulation"), ("nemesis", Kind::Nemesis, "faults of real processes")];
+
+/// How the marks of the driver begin, on which every service runs.
+const DRIVER_MARKS: &str = "node:";
+
+/// With this many seeds, a fault that fails one seed in twenty is missed less than one time in a hundred.
+const FRESH_SEEDS_MIN: u64 = 100;
+
+/// How many of them must have had only mild troubles, in which no client may be refused.
+const MILD_SEEDS_MIN: u64 = 10;
+
+/// The results that are of the checked-out code.
 struct Release<'a> {
     results: &'a Results,
-    coverage: Coverage,
+    ledger: &'a [Campaign],
+    /// Of the fresh seeds alone.
+    fresh: Coverage,
+    /// Also of the directed runs, which count only for marks.
+    reached: Coverage,
     /// A seed mixes services, so its failure counts against all of them.
     has_failing_seed: bool,
 }
@@ -30,6 +49,13 @@ enum Gap {
     Missing(&'static str),
     NotRun(&'static str),
     Failed(&'static str),
+    /// A failure was mended, and too few seeds have run since.
+    FollowUp(&'static str),
+    Seeds {
+        kind: &'static str,
+        held: u64,
+        needed: u64,
+    },
     Marks {
         missed: usize,
         all: usize,
@@ -48,42 +74,84 @@ fn rows() -> impl Iterator<Item = &'static str> {
 }
 
 impl<'a> Release<'a> {
-    fn new(results: &'a Results, ledger: &[Campaign]) -> Release<'a> {
-        let has_failing_seed = ledger.iter().any(|it| it.kind == Kind::Cluster && it.open().count() > 0);
-        let mut release = Release { results, coverage: Coverage::default(), has_failing_seed };
-        for part in DIRECTED_RUNS.iter().chain([&CAMPAIGNS]) {
-            let Some(record) = release.record(part) else { continue };
-            release.coverage.add(&record.outcome.coverage);
+    fn new(results: &'a Results, ledger: &'a [Campaign]) -> Release<'a> {
+        let mut release = Release {
+            results,
+            ledger,
+            fresh: Coverage::default(),
+            reached: Coverage::default(),
             // The ledger knows whether a campaign's failure has been mended.
-            release.has_failing_seed |= *part != CAMPAIGNS && !record.outcome.has_passed;
+            has_failing_seed: has_open_failure(Kind::Cluster, ledger),
+        };
+        if let Some(record) = release.record(CAMPAIGNS) {
+            release.fresh.add(&record.outcome.coverage);
+            release.reached.add(&record.outcome.coverage);
+        }
+        for part in DIRECTED_RUNS {
+            let Some(record) = release.record(part) else { continue };
+            release.reached.add(&record.outcome.coverage);
+            release.has_failing_seed |= !record.outcome.has_passed;
         }
         release
     }
 
+    /// A record of `sim` for which some protocols ran at an earlier commit is not whole, and does not count.
     fn record(&self, part: &str) -> Option<&'a Record> {
-        self.results.0.get(part).filter(|record| record.version.as_deref() == Some(VERSION))
+        self.results.0.get(part).filter(|record| !record.is_expired && record.earlier.is_empty())
+    }
+
+    fn has_passed(&self, part: &str) -> Option<bool> {
+        Some(self.record(part)?.outcome.has_passed)
     }
 
     /// A service without any is Stable.
     fn gaps(&self, service: &Service) -> Vec<Gap> {
-        let has_passed = |row: &str| Some(self.record(row)?.outcome.has_passed);
-        let gaps = [
-            gap("generated comparison", service.comparisons, &has_passed),
+        let has_passed_overload = |row: &str| match self.has_passed(row)? {
+            true => self.useful_percent(row).map(|_| true),
+            false => Some(false),
+        };
+        let own = [
+            gap("generated comparison", service.comparisons, &|row| self.has_passed(row)),
             self.gap_in_simulation(service),
             gap("clients under faults", service.clients, &|client| self.keeps_promises_to(client)),
-            gap("largest size and overload", service.limits, &has_passed),
+            gap("largest size and overload", service.limits, &has_passed_overload),
         ];
-        gaps.into_iter().flatten().chain(service.known_faults.iter().copied().map(Gap::KnownFault)).collect()
+        let shared = SHARED_CAMPAIGNS.map(|(part, kind, name)| self.gap_in_campaign(part, kind, name));
+        let known = service.known_faults.iter().copied().map(Gap::KnownFault);
+        own.into_iter().chain(shared).flatten().chain(known).collect()
     }
 
     fn gap_in_simulation(&self, service: &Service) -> Option<Gap> {
-        let has_held = |workload: &str| {
-            self.record(CAMPAIGNS)?;
-            (self.has_failing_seed || self.seeds_with(workload) > 0).then_some(!self.has_failing_seed)
-        };
-        let (missed, all) = self.marks(service.crates);
-        gap("simulation", service.workloads, &has_held)
-            .or((!missed.is_empty()).then_some(Gap::Marks { missed: missed.len(), all }))
+        const NAME: &str = "cluster simulation";
+        if self.has_failing_seed {
+            return Some(Gap::Failed(NAME));
+        }
+        let has_held = |workload: &str| (self.seeds_with(workload) > 0).then_some(true);
+        if let Some(gap) = gap(NAME, service.workloads, &has_held) {
+            return Some(gap);
+        }
+        if follow_up::is_due(Kind::Cluster, self.ledger) {
+            return Some(Gap::FollowUp(NAME));
+        }
+        for (kind, counts, needed) in
+            [("fresh", &self.fresh.services, FRESH_SEEDS_MIN), ("mild", &self.fresh.mild, MILD_SEEDS_MIN)]
+        {
+            let held = counts.get(service.name).copied().unwrap_or(0);
+            if held < needed {
+                return Some(Gap::Seeds { kind, held, needed });
+            }
+        }
+        let (missed, all) = self.marks(&[service.crates, DRIVER_MARKS]);
+        (!missed.is_empty()).then_some(Gap::Marks { missed: missed.len(), all })
+    }
+
+    fn gap_in_campaign(&self, part: &str, kind: Kind, name: &'static str) -> Option<Gap> {
+        match self.has_passed(part) {
+            _ if has_open_failure(kind, self.ledger) => Some(Gap::Failed(name)),
+            Some(false) => Some(Gap::Failed(name)),
+            None => Some(Gap::NotRun(name)),
+            Some(true) => follow_up::is_due(kind, self.ledger).then_some(Gap::FollowUp(name)),
+        }
     }
 
     fn keeps_promises_to(&self, client: &str) -> Option<bool> {
@@ -95,16 +163,29 @@ impl<'a> Release<'a> {
         }
     }
 
-    fn seeds_with(&self, workload: &str) -> u64 {
-        self.coverage.workloads.get(workload).copied().unwrap_or(0)
+    fn useful_percent(&self, row: &str) -> Option<u64> {
+        self.record(row)?.outcome.figures.get(USEFUL_PERCENT)?.as_u64()
     }
 
-    /// The marks of these crates that no seed has reached, and how many marks the crates have.
-    fn marks(&self, crates: &str) -> (Vec<&str>, usize) {
-        let own = self.coverage.marks.iter().filter(|(mark, _)| mark.starts_with(crates));
-        let missed = own.clone().filter(|(_, seeds)| **seeds == 0).map(|(mark, _)| mark.as_str());
-        (missed.collect(), own.count())
+    fn seeds_with(&self, workload: &str) -> u64 {
+        self.fresh.workloads.get(workload).copied().unwrap_or(0)
     }
+
+    /// Of the marks that begin with one of `prefixes`: those that no seed has reached, and how many there are.
+    fn marks(&self, prefixes: &[&str]) -> (Vec<&str>, usize) {
+        let (mut missed, mut all) = (Vec::new(), 0);
+        for (mark, &seeds) in &self.reached.marks {
+            if prefixes.iter().any(|prefix| mark.starts_with(prefix)) {
+                all += 1;
+                missed.extend((seeds == 0).then_some(mark.as_str()));
+            }
+        }
+        (missed, all)
+    }
+}
+
+fn has_open_failure(kind: Kind, ledger: &[Campaign]) -> bool {
+    ledger.iter().any(|it| it.kind == kind && it.open().count() > 0)
 }
 
 /// `has_passed` is `None` for a check that has not run.
@@ -121,7 +202,7 @@ fn gap(criterion: &'static str, checks: &[&str], has_passed: &dyn Fn(&str) -> Op
 
 #[cfg(test)]
 mod tests {
-    use report::campaign::{Begun, Failed};
+    use report::campaign::{Begun, Cases, Failed};
     use serde_json::{Value, json};
 
     use super::*;
@@ -129,7 +210,7 @@ mod tests {
     use crate::evidence::checks;
 
     const SERVICE: Service = Service {
-        name: "",
+        name: "own",
         readme: ["", ""],
         comparisons: &["compared"],
         workloads: &["jobs"],
@@ -140,15 +221,28 @@ mod tests {
     };
 
     #[test]
-    fn a_missing_a_failed_and_an_earlier_result_never_count() {
+    fn a_missing_a_failed_an_expired_and_a_thin_result_never_count() {
         assert_eq!(gaps(&SERVICE, &complete(), &[]), []);
+        let missed_by_driver = json!({ "own-port: a": 2, "own-port: b": 0, "node: d": 0 });
         for (part, field, value, expected) in [
             ("compared", "passed", json!(false), Gap::Failed("generated comparison")),
-            ("large", "version", json!("0.1.0"), Gap::NotRun("largest size and overload")),
-            (CAMPAIGNS, "version", Value::Null, Gap::NotRun("simulation")),
-            (CAMPAIGNS, "workloads", json!({ "jobs": 0 }), Gap::NotRun("simulation")),
-            (DIRECTED_RUNS[0], "version", json!("0.1.0"), Gap::Marks { missed: 1, all: 2 }),
-            (DIRECTED_RUNS[0], "passed", json!(false), Gap::Failed("simulation")),
+            ("large", "is_expired", json!(true), Gap::NotRun("largest size and overload")),
+            ("large", "figures", json!({}), Gap::NotRun("largest size and overload")),
+            (CAMPAIGNS, "is_expired", json!(true), Gap::NotRun("cluster simulation")),
+            (CAMPAIGNS, "workloads", json!({ "jobs": 0 }), Gap::NotRun("cluster simulation")),
+            (
+                CAMPAIGNS,
+                "services",
+                json!({ "own": 99 }),
+                Gap::Seeds { kind: "fresh", held: 99, needed: 100 },
+            ),
+            (CAMPAIGNS, "mild", json!({}), Gap::Seeds { kind: "mild", held: 0, needed: 10 }),
+            (CAMPAIGNS, "marks", missed_by_driver, Gap::Marks { missed: 1, all: 3 }),
+            (DIRECTED_RUNS[0], "is_expired", json!(true), Gap::Marks { missed: 1, all: 3 }),
+            (DIRECTED_RUNS[0], "passed", json!(false), Gap::Failed("cluster simulation")),
+            ("sim", "passed", json!(false), Gap::Failed("protocol simulation")),
+            ("sim", "earlier", json!({ "raft": "b" }), Gap::NotRun("protocol simulation")),
+            ("nemesis", "is_expired", json!(true), Gap::NotRun("faults of real processes")),
             (CLIENT_FAULTS, "figures", json!({ "stock": 1 }), Gap::Failed("clients under faults")),
             (CLIENT_FAULTS, "figures", json!({ "other": 0 }), Gap::NotRun("clients under faults")),
         ] {
@@ -156,18 +250,32 @@ mod tests {
             results[part][field] = value;
             assert_eq!(gaps(&SERVICE, &results, &[]), [expected], "{field} of {part}");
         }
-        assert_eq!(gaps(&SERVICE, &json!({}), &[]).len(), 4);
+        assert_eq!(gaps(&SERVICE, &json!({}), &[]).len(), 6);
     }
 
     #[test]
     fn passes_outweigh_no_missing_check_no_known_fault_and_no_open_failure() {
         let service = Service { comparisons: &[], known_faults: &["It leaks."], ..SERVICE };
-        let failure =
-            Failed { case: String::new(), promise: String::new(), replay: String::new(), closed: None };
-        let campaign = Campaign { failures: vec![failure], ..Campaign::ended(Kind::Cluster, &Begun::now()) };
         assert_eq!(
-            gaps(&service, &complete(), &[campaign]),
-            [Gap::Missing("generated comparison"), Gap::Failed("simulation"), Gap::KnownFault("It leaks.")]
+            gaps(&service, &complete(), &[failed(Kind::Cluster, None)]),
+            [
+                Gap::Missing("generated comparison"),
+                Gap::Failed("cluster simulation"),
+                Gap::KnownFault("It leaks.")
+            ]
+        );
+        assert_eq!(
+            gaps(&SERVICE, &complete(), &[failed(Kind::Sim, None)]),
+            [Gap::Failed("protocol simulation")]
+        );
+    }
+
+    #[test]
+    fn a_mended_failure_needs_more_seeds() {
+        let ledger = [failed(Kind::Cluster, Some("b")), failed(Kind::Sim, Some("b"))];
+        assert_eq!(
+            gaps(&SERVICE, &complete(), &ledger),
+            [Gap::FollowUp("cluster simulation"), Gap::FollowUp("protocol simulation")]
         );
     }
 
@@ -184,15 +292,28 @@ mod tests {
 
     fn complete() -> Value {
         let mut results = json!({});
-        for part in ["compared", "large", CLIENT_FAULTS, CAMPAIGNS, DIRECTED_RUNS[0]] {
-            results[part] =
-                json!({ "commit": "a", "version": VERSION, "date": "", "cores": 2, "passed": true });
+        for part in ["compared", "large", "sim", "nemesis", CLIENT_FAULTS, CAMPAIGNS, DIRECTED_RUNS[0]] {
+            results[part] = json!({ "commit": "a", "date": "", "cores": 2, "passed": true });
         }
+        results["large"]["figures"] = json!({ USEFUL_PERCENT: 84 });
         results[CLIENT_FAULTS]["figures"] = json!({ "stock": 0 });
-        results[CAMPAIGNS]["workloads"] = json!({ "jobs": 3 });
-        results[CAMPAIGNS]["marks"] = json!({ "own-port: a": 2, "own-port: b": 0, "other: c": 0 });
+        results[CAMPAIGNS]["workloads"] = json!({ "jobs": 100 });
+        results[CAMPAIGNS]["services"] = json!({ "own": 100 });
+        results[CAMPAIGNS]["mild"] = json!({ "own": 10 });
+        results[CAMPAIGNS]["marks"] =
+            json!({ "own-port: a": 2, "own-port: b": 0, "other: c": 0, "node: d": 1 });
         results[DIRECTED_RUNS[0]]["marks"] = json!({ "own-port: a": 0, "own-port: b": 1 });
+        // Directed runs make up for no fresh seed.
+        results[DIRECTED_RUNS[0]]["workloads"] = json!({ "jobs": 100 });
+        results[DIRECTED_RUNS[0]]["services"] = json!({ "own": 100 });
         results
+    }
+
+    fn failed(kind: Kind, closed: Option<&str>) -> Campaign {
+        let closed = closed.map(str::to_owned);
+        let failure = Failed { case: String::new(), promise: String::new(), replay: String::new(), closed };
+        let cases = Cases { from: 0, count: 59 };
+        Campaign { cases, failures: vec![failure], ..Campaign::ended(kind, &Begun::now()) }
     }
 
     fn gaps(service: &Service, results: &Value, ledger: &[Campaign]) -> Vec<Gap> {

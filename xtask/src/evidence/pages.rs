@@ -8,6 +8,7 @@ use report::campaign::{Campaign, Kind};
 use super::maturity::sections;
 use super::results::{Record, Results, abbreviated};
 use super::{Method, Part, comparison, figures};
+use crate::check::code::Code;
 use crate::command::root;
 use crate::{ledger, parts, simulation};
 
@@ -49,7 +50,9 @@ pub fn check() -> anyhow::Result<()> {
 
 /// Each with the text that it should have.
 fn stale_pages() -> anyhow::Result<Vec<(&'static str, String)>> {
-    let (results, ledger) = (Results::load()?, ledger::read()?);
+    let mut results = Results::load()?;
+    results.expire(&Code::checked_out()?);
+    let ledger = ledger::read()?;
     let mut stale = Vec::new();
     for (page, name, section) in PAGES {
         let text = fs::read_to_string(root().join(page)).with_context(|| format!("cannot read {page}"))?;

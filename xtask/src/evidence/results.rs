@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::Part;
 use super::coverage::Coverage;
 use super::figures::Figures;
-use crate::command::root;
+use crate::check::code::Code;
+use crate::command::{replace_file, root};
 
 const FILE: &str = "reliability/evidence.json";
 
@@ -25,6 +26,12 @@ pub struct Results(pub(super) BTreeMap<String, Record>);
 #[derive(Serialize, Deserialize)]
 pub(super) struct Record {
     pub commit: String,
+    /// The fingerprint of the code that its row guards. Results of 0.7.0 and earlier have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub code: Option<String>,
+    /// Whether that code has changed since. [`Results::expire`] finds out.
+    #[serde(default, skip_serializing)]
+    pub is_expired: bool,
     /// The simulated protocols that have not run at `commit`, each with the commit at which it last ran.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub earlier: BTreeMap<String, String>,
@@ -68,20 +75,26 @@ impl Results {
         read().with_context(|| format!("cannot read {FILE}"))
     }
 
+    /// Marks the records that are not of `code`.
+    pub(super) fn expire(&mut self, code: &Code) {
+        for part in Part::all() {
+            if let Some(record) = self.0.get_mut(part.name()) {
+                record.is_expired = record.code != Some(code.fingerprint(part.row));
+            }
+        }
+    }
+
     /// Replaces one part's record. It reads the file anew, because another run may have saved other parts meanwhile.
     pub(super) fn save(part: &str, record: Record) -> anyhow::Result<()> {
         let mut results = Results::load()?;
         results.0.insert(part.to_owned(), record);
-        let path = root().join(FILE);
-        let draft = path.with_extension(format!("{}.tmp", std::process::id()));
-        fs::write(&draft, serde_json::to_string_pretty(&results)? + "\n")
-            .and_then(|()| fs::rename(&draft, &path))
-            .with_context(|| format!("cannot write {FILE}"))
+        replace_file(&root().join(FILE), &(serde_json::to_string_pretty(&results)? + "\n"))
     }
 
-    pub(super) fn has_passed(&self, part: &str, commit: &str) -> bool {
+    /// Whether it has passed whole on the code with this fingerprint.
+    pub(super) fn has_passed(&self, part: &str, code: &str) -> bool {
         self.0.get(part).is_some_and(|record| {
-            record.commit == commit && record.earlier.is_empty() && record.outcome.has_passed
+            record.code.as_deref() == Some(code) && record.earlier.is_empty() && record.outcome.has_passed
         })
     }
 
@@ -117,10 +130,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_pass_at_the_same_commit_need_not_run_again() {
+    fn only_a_pass_on_the_same_code_need_not_run_again() {
         let results: Results = serde_json::from_str(
-            r#"{"kazoo": {"commit": "a", "date": "", "cores": 2, "passed": true, "figures": {"passed": 7}},
-                "redis": {"commit": "a", "date": "", "cores": 2, "passed": false}}"#,
+            r#"{"kazoo": {"commit": "b", "code": "a", "date": "", "cores": 2, "passed": true, "figures": {"passed": 7}},
+                "redis": {"commit": "b", "code": "a", "date": "", "cores": 2, "passed": false}}"#,
         )
         .unwrap();
         assert!(results.has_passed("kazoo", "a"));
@@ -131,8 +144,7 @@ mod tests {
 
     #[test]
     fn a_skipped_protocol_keeps_its_commit() {
-        let text =
-            r#"{"sim": {"commit": "b", "earlier": {"raft": "a"}, "date": "", "cores": 2, "passed": true}}"#;
+        let text = r#"{"sim": {"commit": "b", "code": "b", "earlier": {"raft": "a"}, "date": "", "cores": 2, "passed": true}}"#;
         let results: Results = serde_json::from_str(text).unwrap();
         let earlier = |commit| {
             Vec::from_iter(results.earlier_commits("sim", commit, ["raft", "zab"].into_iter()).into_values())

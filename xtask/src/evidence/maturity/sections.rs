@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use report::campaign::Campaign;
 
-use super::{CAMPAIGNS, Gap, Release, SERVICES, VERSION, rows};
+use super::{CAMPAIGNS, Gap, Release, SERVICES, SHARED_CAMPAIGNS, rows};
 use crate::evidence::results::{Results, abbreviated};
 
 /// These are not judged.
@@ -26,7 +26,7 @@ pub fn services(results: &Results, ledger: &[Campaign]) -> String {
 /// Each service's level, and what it lacks.
 pub fn levels(results: &Results, ledger: &[Campaign]) -> String {
     let release = Release::new(results, ledger);
-    let mut table = format!("| Service | Level in {VERSION} | What it lacks |\n|---|---|---|");
+    let mut table = "| Service | Level | What it lacks |\n|---|---|---|".to_owned();
     for service in SERVICES {
         let gaps = release.gaps(service);
         table += &format!("\n| {} | {} | {} |", service.name, level(&gaps), describe(&gaps));
@@ -38,7 +38,7 @@ pub fn levels(results: &Results, ledger: &[Campaign]) -> String {
 pub fn details(results: &Results, ledger: &[Campaign]) -> String {
     let release = Release::new(results, ledger);
     format!(
-        "## Checks of each service\n\n{}\n\n## Results of {VERSION}\n\n{}\n\n## Marks\n\n{}\n\n## Known faults\n\n{}",
+        "## Checks of each service\n\n{}\n\n## Results\n\n{}\n\n## Marks\n\n{}\n\n## Known faults\n\n{}",
         checks(&release),
         records(&release),
         marks(&release),
@@ -56,10 +56,12 @@ fn describe(gaps: &[Gap]) -> String {
     for gap in gaps {
         let (kind, what) = match *gap {
             Gap::Missing(criterion) => ("No check exists", criterion.to_owned()),
-            Gap::NotRun(criterion) => ("Not yet run on this version", criterion.to_owned()),
+            Gap::NotRun(criterion) => ("Not yet run on this code", criterion.to_owned()),
             Gap::Failed(criterion) => ("**Failed**", criterion.to_owned()),
+            Gap::FollowUp(criterion) => ("Too few seeds since a failure was mended", criterion.to_owned()),
+            Gap::Seeds { kind, held, needed } => ("Too few seeds", format!("{held} of {needed} {kind} ones")),
             Gap::Marks { missed, all } => {
-                ("Not reached in simulation", format!("{missed} of its {all} rare states"))
+                ("Not reached in simulation", format!("{missed} of {all} rare states"))
             }
             Gap::KnownFault(fault) => ("Known fault", fault.trim_end_matches('.').to_owned()),
         };
@@ -72,7 +74,7 @@ fn describe(gaps: &[Gap]) -> String {
 }
 
 fn checks(release: &Release<'_>) -> String {
-    let mut table = "| Service | Generated comparison | Simulated workloads (seeds that held) | Clients under faults | Largest size and overload |\n\
+    let mut table = "| Service | Generated comparison | Simulated workloads (fresh seeds that held) | Clients under faults | Largest size and overload (useful work) |\n\
         |---|---|---|---|---|".to_owned();
     let list = |names: &[&str], show: &dyn Fn(&str) -> String| match names {
         [] => "None".to_owned(),
@@ -85,7 +87,10 @@ fn checks(release: &Release<'_>) -> String {
             list(service.comparisons, &|row| format!("`{row}`")),
             list(service.workloads, &|name| format!("`{name}` ({})", release.seeds_with(name))),
             list(service.clients, &str::to_owned),
-            list(service.limits, &|row| format!("`{row}`")),
+            list(service.limits, &|row| match release.useful_percent(row) {
+                Some(percent) => format!("`{row}` ({percent} %)"),
+                None => format!("`{row}`"),
+            }),
         );
     }
     table
@@ -93,7 +98,8 @@ fn checks(release: &Release<'_>) -> String {
 
 fn records(release: &Release<'_>) -> String {
     let mut table = "| Check | Last result | Commit | Build | Date |\n|---|---|---|---|---|".to_owned();
-    for part in BTreeSet::from_iter(rows().chain([CAMPAIGNS])) {
+    for part in BTreeSet::from_iter(rows().chain([CAMPAIGNS]).chain(SHARED_CAMPAIGNS.map(|(part, ..)| part)))
+    {
         table += &match release.record(part) {
             None => format!("\n| `{part}` | Not run | | | |"),
             Some(record) => format!(
@@ -110,9 +116,9 @@ fn records(release: &Release<'_>) -> String {
 
 fn marks(release: &Release<'_>) -> String {
     if release.record(CAMPAIGNS).is_none() {
-        return "No campaign has run on this version yet.".to_owned();
+        return "No campaign has run on this code yet.".to_owned();
     }
-    let (missed, all) = release.marks("");
+    let (missed, all) = release.marks(&[""]);
     if missed.is_empty() {
         return format!("The seeds that held reached all {all} marks.");
     }

@@ -49,9 +49,9 @@ pub const SERVICES: &[Service] = &[
         comparisons: &["redis/generated"],
         workloads: &["jobs", "placed-jobs", "abandoned-writes"],
         crates: "redis-",
-        clients: &["redis-py", "ioredis", "ioredis, with settings", "node-redis"],
+        clients: &["redis-py", "ioredis", "ioredis, with settings", "node-redis", "RQ", "redis-py, a renewed lock", "`CLIENT REPLY OFF`"],
         limits: &["limits/redis"],
-        known_faults: &[],
+        known_faults: &["An import from a source that lists no databases, such as Dragonfly, copies only database 0 and reports success."],
     },
     Service {
         name: "memcached",
@@ -59,9 +59,9 @@ pub const SERVICES: &[Service] = &[
         comparisons: &["memcached/generated"],
         workloads: &["memcached-tickets"],
         crates: "memcached-",
-        clients: &["pymemcache", "pymemcache, with settings"],
+        clients: &["pymemcache", "pymemcache, with settings", "pymemcache, `noreply`"],
         limits: &["limits/memcached"],
-        known_faults: &[],
+        known_faults: &["The port runs the body of an HTTP request, so a web page can write through its visitor's browser."],
     },
     Service {
         name: "ZooKeeper",
@@ -101,7 +101,7 @@ pub const SERVICES: &[Service] = &[
         crates: "lock-",
         clients: &["`althing.lock`"],
         limits: &["limits/locks"],
-        known_faults: &[],
+        known_faults: &["A leader whose clock is far ahead can end a least holding time early."],
     },
     Service {
         name: "Transactions",
@@ -111,7 +111,7 @@ pub const SERVICES: &[Service] = &[
         crates: "transaction-",
         clients: &["`althing.transact`"],
         limits: &["limits/transactions"],
-        known_faults: &[],
+        known_faults: &["A client's own id can commit twice after a start from old disks, or if the leader's clock is hours ahead."],
     },
     Service {
         name: "Sagas",
@@ -131,6 +131,6 @@ pub const SERVICES: &[Service] = &[
         crates: "eventual-",
         clients: &[],
         limits: &[],
-        known_faults: &[],
+        known_faults: &["A concurrent increment undoes the reset or deletion of a counter."],
     },
 ];
