@@ -42,13 +42,8 @@ impl<'a> Client<'a> {
     /// A client of this cluster's founders: who joins may not serve yet.
     pub fn of(binary: &'a Path, cluster: &Cluster, extent: &'a Extent) -> Client<'a> {
         let founders: Vec<usize> = (0..cluster.nodes.len()).filter(|at| !cluster.nodes[*at].joins).collect();
-        Client::at(&founders, binary, cluster, extent)
-    }
-
-    /// A client of some of its nodes, by their places in the cluster.
-    pub fn at(nodes: &[usize], binary: &'a Path, cluster: &Cluster, extent: &'a Extent) -> Client<'a> {
         let address = |at: &usize| format!("127.0.0.1:{}", cluster.nodes[*at].client_port);
-        let endpoints: Vec<String> = nodes.iter().map(address).collect();
+        let endpoints: Vec<String> = founders.iter().map(address).collect();
         let pids = (0..cluster.nodes.len()).filter_map(|index| cluster.pid(index)).collect();
         Client { binary, subcommand: &["--json", "bench"], endpoints: endpoints.join(","), pids, extent }
     }
@@ -71,13 +66,8 @@ impl<'a> Client<'a> {
 
     /// Runs a workload for as long as a round gives it.
     pub fn timed(&self, workload: &str, arguments: &[&str], clients: u32) -> anyhow::Result<Report> {
-        self.attempt(workload, arguments, clients)?.whole()
-    }
-
-    /// The same, and some requests may fail.
-    pub fn attempt(&self, workload: &str, arguments: &[&str], clients: u32) -> anyhow::Result<Report> {
         let seconds = self.extent.seconds.to_string();
-        self.run(workload, &[arguments, &["--duration", &seconds]].concat(), clients)
+        self.run(workload, &[arguments, &["--duration", &seconds]].concat(), clients)?.whole()
     }
 
     fn run(&self, workload: &str, arguments: &[&str], clients: u32) -> anyhow::Result<Report> {

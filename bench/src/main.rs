@@ -4,7 +4,6 @@
 
 mod aged;
 mod client;
-mod complaints;
 mod etcd;
 mod instructions;
 mod machine;
@@ -30,8 +29,6 @@ enum Bench {
     Page,
     /// The instructions that a request takes, under callgrind; fails if one is 3 % over its budget
     Instructions(instructions::Flags),
-    /// Compaction, large ranges, watches and leases: what etcd's users complain about, brought about on both
-    Complaints(complaints::Flags),
     /// The memory of a full cluster under overwrites, through audits, checkpoints, a backup, restarts and a new member
     Aged(aged::Flags),
     /// Every protocol, with so many replicas that one, two and three faults are survived
@@ -45,12 +42,11 @@ fn main() -> anyhow::Result<()> {
         Bench::Peers(flags) => peers::run(&flags),
         Bench::Page => peers::page::write(),
         Bench::Instructions(flags) => instructions::run(&flags),
-        Bench::Complaints(_) | Bench::Transactions(_) if cfg!(unoptimised) => {
+        Bench::Transactions(_) if cfg!(unoptimised) => {
             anyhow::bail!(
                 "this benchmark generates its own load, so it must be optimised: run it with `cargo xtask bench`"
             )
         }
-        Bench::Complaints(flags) => complaints::run(&flags),
         Bench::Aged(flags) => aged::run(&flags),
         Bench::Protocols(flags) => protocols::run(&flags),
         Bench::Transactions(flags) => transactions::run(&flags),

@@ -3,6 +3,7 @@
 mod arrivals;
 mod delayed_links;
 mod etcd;
+mod etcd_stress;
 mod failover;
 mod hung_sync;
 mod idle;
@@ -79,6 +80,10 @@ enum Part {
     Transactions,
     /// CPU time of three members
     Etcd,
+    /// CPU time of whole listings, counts, watches and locks, as the store ages
+    EtcdAged,
+    /// Compaction, large listings, many watches and leases, and a new member; it needs 12 GiB of disk
+    EtcdStress,
     /// CPU time of three members
     Zookeeper,
     /// CPU time of idle members, with few groups and with 1,000
@@ -161,6 +166,11 @@ impl Part {
             Part::Locks => locks::measure(run),
             Part::Transactions => transactions::measure(run),
             Part::Etcd => etcd::measure(run),
+            Part::EtcdAged => etcd_stress::measure_aged(run),
+            Part::EtcdStress => {
+                etcd_stress::measure(run);
+                Ok(())
+            }
             Part::Zookeeper => zookeeper::measure(run),
             Part::Idle => idle::measure(run),
             Part::Memory => memory::measure(run),

@@ -1,5 +1,4 @@
-//! Size: 20 GiB of data on one server. How much memory it keeps, how long it takes to start again, and how long until another
-//! one has everything, while writes go on.
+//! A new member copies 4 GiB from one server, while writes go on. Before that, the server is killed and starts again.
 
 use std::time::{Duration, Instant};
 
@@ -9,23 +8,20 @@ use etcd_proto::etcdserverpb as pb;
 use pb::ClusterClient;
 use rustix::process::Signal;
 
-use super::{Figure, Stage, memory};
+use super::{Figure, Kind, Stage, memory};
 use crate::turns::median;
 
-const BYTES: u64 = 20 << 30;
-pub const VALUE_BYTES: u32 = 16 << 10;
+const BYTES: u64 = 4 << 30;
+const VALUE_BYTES: u32 = 16 << 10;
 /// How long a start, and copying everything, may take: a copy moves five times the data to or from one disk.
 const PATIENCE: Duration = Duration::from_secs(1800);
 
-/// How many keys make so many per cent of it.
-pub fn keys(percent: u64) -> u32 {
-    u32::try_from(BYTES * percent / 100 / u64::from(VALUE_BYTES)).unwrap_or(u32::MAX)
-}
-
 pub fn measure(stage: &mut Stage) -> anyhow::Result<Vec<Figure>> {
+    stage.extent.keys = stage.scaled(BYTES / u64::from(VALUE_BYTES)).try_into()?;
+    stage.extent.value_size = VALUE_BYTES;
     stage.client().fill()?;
-    let idle_ms = stage.idle_p99_ms()?;
-    let kept = memory::bytes(stage.cluster.pid(0).context("the node does not run")?)?;
+    let idle_us = stage.idle_p99_us()?;
+    let kept = memory::bytes(stage.first_pid()?)?;
     stage.cluster.stop(0, Signal::KILL)?;
     let killed = Instant::now();
     stage.cluster.spawn(0)?;
@@ -35,22 +31,24 @@ pub fn measure(stage: &mut Stage) -> anyhow::Result<Vec<Figure>> {
     let newcomer = add_learner(stage)?;
     let added = Instant::now();
     stage.cluster.spawn(newcomer.node)?;
-    let (busy_ms, whole_after) = std::thread::scope(|scope| {
+    let stage = &*stage;
+    let (busy_us, whole_after) = std::thread::scope(|scope| {
         let copy = scope.spawn(|| stage.runtime.block_on(until_whole(stage, newcomer.id, added)));
-        let mut busy_ms = vec![stage.background_p99_ms()?];
+        let mut busy_us = vec![stage.background_p99_us()?];
         while !copy.is_finished() {
-            busy_ms.push(stage.background_p99_ms()?);
+            busy_us.push(stage.background_p99_us()?);
         }
-        anyhow::Ok((busy_ms, copy.join().map_err(|_| anyhow::anyhow!("the wait has panicked"))??))
+        anyhow::Ok((busy_us, copy.join().map_err(|_| anyhow::anyhow!("the wait has panicked"))??))
     })?;
-    let gigabytes = f64::from(stage.extent.keys) * f64::from(VALUE_BYTES) / 1e9;
     Ok(vec![
-        Figure::new(format!("memory with {gigabytes:.1} GB of data"), kept / 1e6, "MB"),
-        Figure::new("… a killed server serves again after", restart.as_secs_f64(), "s"),
-        Figure::new("… a new member has everything after", whole_after.as_secs_f64(), "s"),
-        Figure::new("… put p99 before", idle_ms, "ms"),
-        Figure::new("… put p99 meanwhile", median(busy_ms.iter().copied()), "ms"),
-        Figure::new("… in the worst ten seconds", busy_ms.into_iter().fold(0.0, f64::max), "ms"),
+        (Kind::Memory, "server with 4 GiB of data", kept),
+        (Kind::Failover, "restart of a lone server with 4 GiB", restart.as_secs_f64() * 1e3),
+        (
+            Kind::Throughput,
+            "keys that a new member copies, of 4 GiB",
+            f64::from(stage.extent.keys) / whole_after.as_secs_f64(),
+        ),
+        (Kind::Slowdown, "put while a new member copies 4 GiB", median(busy_us.into_iter()) / idle_us),
     ])
 }
 

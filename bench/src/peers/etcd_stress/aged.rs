@@ -12,7 +12,7 @@ use pb::{KvClient, LeaseClient, WatchClient};
 use tokio_stream::StreamExt;
 use types::Rng;
 
-use super::{Figure, Stage};
+use super::{Figure, Kind, Stage};
 use crate::usage;
 
 const SMALL_KEYS: u64 = 50_000;
@@ -30,7 +30,8 @@ const PUTS_PER_TXN: usize = 100;
 /// For the work that a job leaves behind, so that the next one is not charged for it.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 
-pub fn measure(stage: &Stage) -> anyhow::Result<Vec<Figure>> {
+pub fn measure(stage: &mut Stage) -> anyhow::Result<Vec<Figure>> {
+    let stage = &*stage;
     stage.runtime.block_on(async {
         let kv = KvClient::connect(stage.endpoint(0)).await?.max_decoding_message_size(i32::MAX as usize);
         let mut jobs = Jobs { stage, kv, figures: Vec::new() };
@@ -51,32 +52,43 @@ impl Jobs<'_> {
     async fn of_small_keys(&mut self) -> anyhow::Result<()> {
         let keys = self.stage.scaled(SMALL_KEYS);
         let first = self.fill("pods", keys, 24).await?;
-        self.time("listing in pages, fresh", list(self.kv.clone(), "pods", first, PAGE_KEYS, keys)).await?;
+        self.time("list 50,000 keys in pages of 500", list(self.kv.clone(), "pods", first, PAGE_KEYS, keys))
+            .await?;
         let mut last = first;
         for _ in 0..UPDATES {
             last = self.fill("pods", keys, 24).await?;
         }
-        self.time("… updated four times", list(self.kv.clone(), "pods", last, PAGE_KEYS, keys)).await?;
-        self.time("one long list", list(self.kv.clone(), "pods", 0, 0, keys)).await?;
+        self.time(
+            "list them after four updates of each",
+            list(self.kv.clone(), "pods", last, PAGE_KEYS, keys),
+        )
+        .await?;
+        self.time("list them in one request", list(self.kv.clone(), "pods", 0, 0, keys)).await?;
         let watch = |key: &'static str, range_end: &'static str| pb::WatchCreateRequest {
             key: key.into(),
             range_end: range_end.into(),
             start_revision: first + 2,
             ..Default::default()
         };
-        self.time("replaying a watch", replay(self.stage, vec![watch("pods/", "pods0")], UPDATES * keys))
-            .await?;
+        self.time(
+            "replay their 200,000 updates to a watch",
+            replay(self.stage, vec![watch("pods/", "pods0")], UPDATES * keys),
+        )
+        .await?;
         let resumed = replay(self.stage, vec![watch("clock", ""); WATCHES], UPDATES * WATCHES as u64);
-        self.time(&format!("resuming {WATCHES} watches of a quiet key"), resumed).await?;
+        self.time("resume 1,000 watches of a quiet key", resumed).await?;
 
         self.kv.compact(pb::CompactionRequest { revision: last, physical: true }).await?;
-        self.time("listing in pages, compacted", list(self.kv.clone(), "pods", last, PAGE_KEYS, keys))
-            .await?;
+        self.time(
+            "list 50,000 keys in pages, after a compaction",
+            list(self.kv.clone(), "pods", last, PAGE_KEYS, keys),
+        )
+        .await?;
         let (mut kv, pb::RangeRequest { key, range_end, .. }) = (self.kv.clone(), range("pods"));
         let delete = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
-        self.time("a large delete", async { Ok(kv.delete_range(delete).await.map(drop)?) }).await?;
+        self.time("delete 50,000 keys", async { Ok(kv.delete_range(delete).await.map(drop)?) }).await?;
         self.time(
-            "listing in pages, before that delete",
+            "list 50,000 keys in pages, before their deletion",
             list(self.kv.clone(), "pods", last, PAGE_KEYS, keys),
         )
         .await
@@ -85,7 +97,7 @@ impl Jobs<'_> {
     async fn of_large_values(&mut self) -> anyhow::Result<()> {
         let keys = self.stage.scaled(LARGE_KEYS);
         let revision = self.fill("secrets", keys, LARGE_VALUE_BYTES).await?;
-        for (name, times) in [("the first count", 1), ("100 more counts", 100)] {
+        for (name, times) in [("count 20,000 values of 10 kB", 1), ("count them 100 more times", 100)] {
             let mut kv = self.kv.clone();
             let count = async {
                 for _ in 0..times {
@@ -96,7 +108,7 @@ impl Jobs<'_> {
             self.time(name, count).await?;
         }
         self.time(
-            "listing 10 kB values in pages",
+            "list 20,000 values of 10 kB in pages",
             list(self.kv.clone(), "secrets", revision, PAGE_KEYS, keys),
         )
         .await
@@ -119,7 +131,7 @@ impl Jobs<'_> {
             }
             Ok(())
         };
-        self.time(&format!("{LOCKS} locks after {holders} holders"), lock).await
+        self.time("take a lock 500 times, after 100,000 holders", lock).await
     }
 
     /// Returns the revision that has them all. Another client's write then makes it the past.
@@ -144,15 +156,15 @@ impl Jobs<'_> {
 
     async fn time(
         &mut self,
-        name: &str,
+        name: &'static str,
         job: impl Future<Output = anyhow::Result<()>>,
     ) -> anyhow::Result<()> {
         tokio::time::sleep(SETTLE_TIME).await;
         let pids = usage::pids(&self.stage.cluster);
         let before = usage::ThreadTimes::of(&pids)?;
-        job.await.with_context(|| name.to_owned())?;
+        job.await.context(name)?;
         let took = usage::ThreadTimes::of(&pids)?.since(&before);
-        self.figures.push(Figure::new(name, took.as_secs_f64() * 1000.0, "ms of CPU"));
+        self.figures.push((Kind::Cpu, name, took.as_secs_f64() * 1e6));
         Ok(())
     }
 }

@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use tokio::task::JoinSet;
 
 use super::stalled::{TURNS, WATCHERS, Watch, open, open_files, until_gone};
-use super::{Figure, Stage, memory};
+use super::{Figure, Kind, PUTS_PER_SECOND, Stage, memory};
 use crate::turns::median;
 
 /// A client reads one event while so many are written.
@@ -16,43 +16,35 @@ const SLOWER: u32 = 10;
 
 /// What puts took before the watchers came, right after that, and later.
 struct Turn {
-    idle_ms: f64,
-    come_ms: f64,
-    later_ms: f64,
+    idle_us: f64,
+    come_us: f64,
+    later_us: f64,
     /// By how much the server's memory grew, bytes.
     grown: f64,
     /// What all of them read together: a server must not look good by starving them.
     events_per_second: f64,
 }
 
-pub fn measure(stage: &Stage) -> anyhow::Result<Vec<Figure>> {
+pub fn measure(stage: &mut Stage) -> anyhow::Result<Vec<Figure>> {
     stage.client().fill()?;
     let watchers = stage.scaled(WATCHERS);
     let turns = (0..TURNS).map(|_| turn(stage, watchers)).collect::<anyhow::Result<Vec<Turn>>>()?;
     let middle = |figure: fn(&Turn) -> f64| median(turns.iter().map(figure));
     Ok(vec![
-        Figure::new(
-            format!("memory for each of {watchers} watchers that read history slowly"),
-            // Later ones use what the first have left.
-            turns[0].grown / watchers as f64 / 1e3,
-            "kB",
-        ),
-        Figure::new(
-            "… put p99 when they have come, compared with none",
-            middle(|it| it.come_ms / it.idle_ms),
-            "×",
-        ),
-        Figure::new("… ten seconds later", middle(|it| it.later_ms / it.idle_ms), "×"),
-        Figure::new("… events that they read", middle(|it| it.events_per_second), "/s"),
+        // Later turns reuse the memory of the first.
+        (Kind::Memory, "watcher that reads history slowly", turns[0].grown / watchers as f64),
+        (Kind::Slowdown, "put as 1,000 slow watchers of history begin", middle(|it| it.come_us / it.idle_us)),
+        (Kind::Slowdown, "put beside 1,000 slow watchers of history", middle(|it| it.later_us / it.idle_us)),
+        (Kind::Throughput, "events for 1,000 slow watchers of history", middle(|it| it.events_per_second)),
     ])
 }
 
 fn turn(stage: &Stage, watchers: u64) -> anyhow::Result<Turn> {
-    let pid = stage.cluster.pid(0).context("the first node does not run")?;
-    let idle_ms = stage.background_p99_ms()?;
+    let pid = stage.first_pid()?;
+    let idle_us = stage.background_p99_us()?;
     let (before, files) = (memory::bytes(pid)?, open_files(pid)?);
     let (began, events) = (Instant::now(), Arc::new(AtomicU64::new(0)));
-    let each = Duration::from_secs(SLOWER.into()) / stage.rate;
+    let each = Duration::from_secs(SLOWER.into()) / PUTS_PER_SECOND;
     let mut readers = JoinSet::new();
     stage.runtime.block_on(async {
         for number in 1..=watchers {
@@ -63,14 +55,14 @@ fn turn(stage: &Stage, watchers: u64) -> anyhow::Result<Turn> {
         }
         anyhow::Ok(())
     })?;
-    let come_ms = stage.background_p99_ms()?;
-    let later_ms = stage.background_p99_ms()?;
+    let come_us = stage.background_p99_us()?;
+    let later_us = stage.background_p99_us()?;
     let grown = memory::bytes(pid)? - before;
     let events_per_second = events.load(Ordering::Relaxed) as f64 / began.elapsed().as_secs_f64();
     readers.try_join_next().transpose()?.transpose()?;
     stage.runtime.block_on(readers.shutdown());
     until_gone(stage, pid, files)?;
-    Ok(Turn { idle_ms, come_ms, later_ms, grown, events_per_second })
+    Ok(Turn { idle_us, come_us, later_us, grown, events_per_second })
 }
 
 /// Takes so long for each event of the first response, and of every other one. Ends with an error only.

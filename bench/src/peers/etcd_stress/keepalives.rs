@@ -8,7 +8,7 @@ use pb::LeaseClient;
 use tokio::task::JoinSet;
 
 use super::leases::{CLIENTS, grant};
-use super::{Figure, Stage, memory};
+use super::{Figure, Kind, Stage, memory};
 
 const LEASES: u64 = 1_000_000;
 /// Longer than all of this takes.
@@ -16,20 +16,17 @@ const TTL: Duration = Duration::from_secs(3_600);
 /// How long they are kept alive.
 const LOOK: Duration = Duration::from_secs(10);
 
-pub fn measure(stage: &Stage) -> anyhow::Result<Vec<Figure>> {
+pub fn measure(stage: &mut Stage) -> anyhow::Result<Vec<Figure>> {
     let leases = stage.scaled(LEASES).next_multiple_of(CLIENTS);
-    let pid = stage.cluster.pid(0).context("the first node does not run")?;
+    let pid = stage.first_pid()?;
     let before = memory::bytes(pid)?;
     stage.runtime.block_on(async {
         let ids = grant(&stage.endpoint(0), leases, TTL).await?;
         let each = (memory::bytes(pid)? - before) / leases as f64;
-        let log_before = stage.status(0).await?.log_index;
         let kept = keep_alive(&stage.endpoint(0), &ids).await?;
-        let written = stage.status(0).await?.log_index - log_before;
         Ok(vec![
-            Figure::new(format!("memory for each of {leases} leases"), each, "bytes"),
-            Figure::new("keepalives", kept as f64 / LOOK.as_secs_f64(), "/s"),
-            Figure::new("… and what each adds to the log", written as f64 / kept as f64, "entries"),
+            (Kind::Memory, "lease, of a million", each),
+            (Kind::Throughput, "renewal of a lease, of a million", kept as f64 / LOOK.as_secs_f64()),
         ])
     })
 }

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Endpoint;
 
-use super::{Figure, Stage, memory};
+use super::{Figure, Kind, Stage, memory};
 use crate::turns::median;
 
 pub const WATCHERS: u64 = 1_000;
@@ -19,7 +19,7 @@ const WINDOW: u32 = 65_535;
 
 /// How often they come and go. A disk that others use, too, is now fast and now slow for as long as a measurement takes: only what comes
 /// back in most turns is theirs.
-pub const TURNS: u32 = 5;
+pub const TURNS: u32 = 3;
 
 /// How long it may take a server to see that they have gone, and by how many its other files may have grown since they came.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -27,39 +27,35 @@ const FILES_MORE_MAX: usize = 30;
 
 /// What puts took before they came, while they were still sent something, and once they took nothing more.
 struct Turn {
-    idle_ms: f64,
-    filling_ms: f64,
-    stalled_ms: f64,
+    idle_us: f64,
+    filling_us: f64,
+    stalled_us: f64,
     /// By how much the server's memory grew, bytes.
     grown: f64,
 }
 
-pub fn measure(stage: &Stage) -> anyhow::Result<Vec<Figure>> {
+pub fn measure(stage: &mut Stage) -> anyhow::Result<Vec<Figure>> {
     let watchers = stage.scaled(WATCHERS);
     let turns = (0..TURNS).map(|_| turn(stage, watchers)).collect::<anyhow::Result<Vec<Turn>>>()?;
     Ok(vec![
-        Figure::new(
-            format!("memory for each of {watchers} watchers that do not read"),
-            // Later ones use what the first have left.
-            turns[0].grown / watchers as f64 / 1e3,
-            "kB",
+        // Later turns reuse the memory of the first.
+        (Kind::Memory, "watcher that does not read", turns[0].grown / watchers as f64),
+        (
+            Kind::Slowdown,
+            "put while 1,000 watchers fill their windows",
+            median(turns.iter().map(|it| it.filling_us / it.idle_us)),
         ),
-        Figure::new(
-            "put p99 while they are still sent something, compared with none",
-            median(turns.iter().map(|turn| turn.filling_ms / turn.idle_ms)),
-            "×",
-        ),
-        Figure::new(
-            "put p99 once they take nothing more, compared with none",
-            median(turns.iter().map(|turn| turn.stalled_ms / turn.idle_ms)),
-            "×",
+        (
+            Kind::Slowdown,
+            "put beside 1,000 watchers that do not read",
+            median(turns.iter().map(|it| it.stalled_us / it.idle_us)),
         ),
     ])
 }
 
 fn turn(stage: &Stage, watchers: u64) -> anyhow::Result<Turn> {
-    let pid = stage.cluster.pid(0).context("the first node does not run")?;
-    let idle_ms = stage.background_p99_ms()?;
+    let pid = stage.first_pid()?;
+    let idle_us = stage.background_p99_us()?;
     let (before, files) = (memory::bytes(pid)?, open_files(pid)?);
     let streams = stage.runtime.block_on(async {
         let mut streams = Vec::new();
@@ -69,12 +65,12 @@ fn turn(stage: &Stage, watchers: u64) -> anyhow::Result<Turn> {
         anyhow::Ok(streams)
     })?;
     // A client reads on by itself until its window is full: until then, it is a watcher like any other.
-    let filling_ms = stage.background_p99_ms()?;
-    let stalled_ms = stage.background_p99_ms()?;
+    let filling_us = stage.background_p99_us()?;
+    let stalled_us = stage.background_p99_us()?;
     let grown = memory::bytes(pid)? - before;
     drop(streams);
     until_gone(stage, pid, files)?;
-    Ok(Turn { idle_ms, filling_ms, stalled_ms, grown })
+    Ok(Turn { idle_us, filling_us, stalled_us, grown })
 }
 
 /// A connection with one watch of all keys that are written. It ends when this is dropped.

@@ -11,7 +11,7 @@ use pb::LeaseClient;
 use pb::MaintenanceClient;
 use tokio::task::JoinSet;
 
-use super::{Figure, Stage};
+use super::{Figure, Kind, Stage};
 use crate::etcd::leader;
 use crate::turns::median;
 
@@ -31,25 +31,23 @@ const TURNS: u32 = 3;
 /// How long they were left after their time was up, and what puts took before and meanwhile.
 struct Turn {
     gone_after: Duration,
-    idle_ms: f64,
-    busy_ms: f64,
+    idle_us: f64,
+    busy_us: f64,
 }
 
-pub fn measure(stage: &Stage) -> anyhow::Result<Vec<Figure>> {
+pub fn measure(stage: &mut Stage) -> anyhow::Result<Vec<Figure>> {
     let leases = stage.scaled(LEASES).next_multiple_of(CLIENTS);
     let turns = (0..TURNS).map(|_| turn(stage, leases)).collect::<anyhow::Result<Vec<Turn>>>()?;
     Ok(vec![
-        Figure::new(
-            format!("{leases} leases that run out at once are gone after"),
-            median(turns.iter().map(|turn| turn.gone_after.as_secs_f64())),
-            "s",
+        (
+            Kind::Throughput,
+            "expiry of 100,000 leases at once",
+            leases as f64 / median(turns.iter().map(|it| it.gone_after.as_secs_f64())),
         ),
-        Figure::new("put p99 just before", median(turns.iter().map(|turn| turn.idle_ms)), "ms"),
-        Figure::new("put p99 meanwhile", median(turns.iter().map(|turn| turn.busy_ms)), "ms"),
-        Figure::new(
-            "… compared with just before",
-            median(turns.iter().map(|turn| turn.busy_ms / turn.idle_ms)),
-            "×",
+        (
+            Kind::Slowdown,
+            "put while 100,000 leases expire",
+            median(turns.iter().map(|it| it.busy_us / it.idle_us)),
         ),
     ])
 }
@@ -62,23 +60,20 @@ fn turn(stage: &Stage, leases: u64) -> anyhow::Result<Turn> {
         anyhow::Ok(Instant::now() + TTL)
     })?;
     std::thread::sleep(TTL - IDLE);
-    let idle_ms = stage.background_p99_ms()?;
-    ensure!(
-        Instant::now() < due && revoked(stage)? == before,
-        "some ran out too early; grant fewer with --size"
-    );
+    let idle_us = stage.background_p99_us()?;
+    ensure!(Instant::now() < due && revoked(stage)? == before, "leases ran out before all were granted");
     std::thread::sleep(due.saturating_duration_since(Instant::now()));
-    let (busy_ms, gone_after) = std::thread::scope(|scope| {
-        let load = scope.spawn(|| stage.background_p99_ms());
+    let (busy_us, gone_after) = std::thread::scope(|scope| {
+        let load = scope.spawn(|| stage.background_p99_us());
         while revoked(stage)? < before + leases {
             ensure!(due.elapsed() < PATIENCE, "leases are left {PATIENCE:?} after they ran out");
             std::thread::sleep(Duration::from_millis(100));
         }
         let gone_after = due.elapsed();
-        let busy_ms = load.join().map_err(|_| anyhow::anyhow!("the load has panicked"))??;
-        anyhow::Ok((busy_ms, gone_after))
+        let busy_us = load.join().map_err(|_| anyhow::anyhow!("the load has panicked"))??;
+        anyhow::Ok((busy_us, gone_after))
     })?;
-    Ok(Turn { gone_after, idle_ms, busy_ms })
+    Ok(Turn { gone_after, idle_us, busy_us })
 }
 
 /// Grants so many, and returns their ids.
@@ -110,7 +105,7 @@ fn revoked(stage: &Stage) -> anyhow::Result<u64> {
 /// Lets another node lead.
 async fn move_leader(stage: &Stage) -> anyhow::Result<()> {
     let leader = leader(&stage.cluster)?;
-    let target_id = stage.status((leader + 1) % stage.cluster.nodes.len()).await?.member;
+    let target_id = stage.member_id((leader + 1) % stage.cluster.nodes.len()).await?;
     let mut client = MaintenanceClient::connect(stage.endpoint(leader)).await?;
     client.move_leader(pb::MoveLeaderRequest { target_id }).await?;
     Ok(())

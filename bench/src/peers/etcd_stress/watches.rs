@@ -7,16 +7,16 @@ use pb::watch_request::RequestUnion;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Figure, Stage, memory};
+use super::{Figure, Kind, Stage, memory};
 
 const WATCHES: u64 = 1_000_000;
 /// Streams that share them.
 const STREAMS: u64 = 20;
 
-pub fn measure(stage: &Stage) -> anyhow::Result<Vec<Figure>> {
+pub fn measure(stage: &mut Stage) -> anyhow::Result<Vec<Figure>> {
     let watches = stage.scaled(WATCHES).next_multiple_of(STREAMS);
-    let pid = stage.cluster.pid(0).context("the first node does not run")?;
-    let idle_ms = stage.idle_p99_ms()?;
+    let pid = stage.first_pid()?;
+    let idle_us = stage.idle_p99_us()?;
     let before = memory::bytes(pid)?;
     let streams = stage.runtime.block_on(async {
         let mut streams = Vec::new();
@@ -26,11 +26,11 @@ pub fn measure(stage: &Stage) -> anyhow::Result<Vec<Figure>> {
         anyhow::Ok(streams)
     })?;
     let each = (memory::bytes(pid)? - before) / watches as f64;
-    let busy_ms = stage.background_p99_ms()?;
+    let busy_us = stage.background_p99_us()?;
     drop(streams);
     Ok(vec![
-        Figure::new(format!("memory for each of {watches} idle watches"), each, "bytes"),
-        Figure::new("put p99 beside them, compared with none", busy_ms / idle_ms, "×"),
+        (Kind::Memory, "idle watch, of a million", each),
+        (Kind::Slowdown, "put beside a million idle watches", busy_us / idle_us),
     ])
 }
 
