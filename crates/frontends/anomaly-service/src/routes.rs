@@ -111,7 +111,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_silenced_event_is_listed_but_counted_only_when_its_silence_ends() {
         let cluster = TestCluster::start().await;
         let dir = tempfile::tempdir().unwrap();
@@ -155,7 +155,7 @@ mod tests {
         assert_eq!(active_after_restart(), 0);
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_burst_is_listed_and_counted_once_and_only_root_may_list() {
         let cluster = TestCluster::start().await;
         let dir = tempfile::tempdir().unwrap();

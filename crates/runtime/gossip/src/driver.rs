@@ -261,7 +261,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn joining_metadata_and_leaving_spread_over_udp() {
         let a = start("a", &Keyring::public(), None).await;
         let b = start("b", &Keyring::public(), Some(&a)).await;
@@ -272,7 +272,7 @@ mod tests {
         eventually(|| b.other("c").is_some_and(|c| c.state == State::Left)).await;
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_member_with_another_key_gets_no_answer() {
         let a = start("a", &Keyring::public(), None).await;
         let stranger = start("stranger", &OTHER_KEY.parse().unwrap(), Some(&a)).await;
@@ -280,7 +280,7 @@ mod tests {
         assert_eq!((a.traffic().sent, a.others(), stranger.others()), (0, vec![], vec![]));
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn members_that_get_no_datagram_join_and_probe_over_tcp() {
         let mut members: Vec<Gossip> = Vec::new();
         let mut unread = Vec::new();

@@ -108,7 +108,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_silent_peer_fails_a_read_and_a_blocked_write() {
         let (near, _far) = duplex(8);
         let mut socket = Watchdog::new(near, Duration::from_millis(20));
@@ -116,7 +116,7 @@ mod tests {
         assert_eq!(socket.write_all(&[0; 9]).await.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn any_byte_restarts_the_wait() {
         let ((near, mut far), silence_max) = (duplex(8), Duration::from_millis(20));
         let mut socket = Watchdog::new(near, silence_max);

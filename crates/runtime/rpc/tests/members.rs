@@ -3,7 +3,7 @@
 
 use std::future::{pending, ready};
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ const UNWANTED: Declined = Declined::new("the request is not wanted");
 const TIMEOUT: Duration = Duration::from_secs(60);
 const BOTH: [Version; 2] = [Version::BASE, Version::SUPPORTED];
 
-#[tokio::test(flavor = "multi_thread")]
+#[sim_test::test(multi_thread)]
 async fn a_call_is_answered_and_leaves_the_consensus_connections_from_version_2() {
     let authority = Authority::new();
     for authority in [None, Some(&authority)] {
@@ -44,7 +44,7 @@ async fn a_call_is_answered_and_leaves_the_consensus_connections_from_version_2(
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[sim_test::test(multi_thread)]
 async fn a_caller_learns_whether_its_request_may_have_had_an_effect() {
     for version in BOTH {
         let [caller, callee] = start(version, None).await;
@@ -74,7 +74,7 @@ async fn a_caller_learns_whether_its_request_may_have_had_an_effect() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[sim_test::test(multi_thread)]
 async fn a_broken_invariant_in_a_handler_is_reported_and_leaves_the_outcome_unknown() {
     let [caller, callee] = start(Version::SUPPORTED, None).await;
     let _echo = callee.rpc.serve(&ECHO, |request: Bytes| async move {
@@ -90,7 +90,7 @@ async fn a_broken_invariant_in_a_handler_is_reported_and_leaves_the_outcome_unkn
     assert_eq!(caller.rpc.call(callee.id(), &ECHO, &pattern(3), TIMEOUT).await, Ok(pattern(3)));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[sim_test::test(multi_thread)]
 async fn handlers_end_when_their_callers_leave_and_the_connection_lasts() {
     let [caller, callee] = start(Version::SUPPORTED, None).await;
     let (_hangs, mut started) = hang(&callee.rpc);
@@ -112,7 +112,7 @@ async fn handlers_end_when_their_callers_leave_and_the_connection_lasts() {
 }
 
 /// One thread runs both members, so the caller cancels before the callee's timer can fire.
-#[tokio::test]
+#[sim_test::test]
 async fn after_a_pause_a_call_is_served_only_if_its_caller_stays() {
     let [caller, callee] = start(Version::SUPPORTED, None).await;
     let (report, mut served) = mpsc::unbounded_channel();
@@ -136,7 +136,7 @@ async fn after_a_pause_a_call_is_served_only_if_its_caller_stays() {
     assert_eq!(served.recv().await.unwrap(), "awaited");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[sim_test::test(multi_thread)]
 async fn a_stalled_reader_stops_only_its_own_writer_and_misses_nothing() {
     for version in BOTH {
         let [caller, callee] = start(version, None).await;
@@ -165,7 +165,7 @@ async fn a_stalled_reader_stops_only_its_own_writer_and_misses_nothing() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[sim_test::test(multi_thread)]
 async fn a_caller_that_still_writes_gets_the_last_bytes_of_a_member_that_stops() {
     let [caller, callee] = start(Version::SUPPORTED, None).await;
     let (_pipe, mut accepted) = pipes(&callee.rpc);
@@ -178,7 +178,7 @@ async fn a_caller_that_still_writes_gets_the_last_bytes_of_a_member_that_stops()
     assert!(read_all(&mut near).await == sent);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[sim_test::test(multi_thread)]
 async fn strangers_and_removed_members_are_refused() {
     let [first, second, removed] = start(Version::SUPPORTED, None).await;
     let (_pipe, mut accepted) = pipes(&first.rpc);
@@ -236,8 +236,7 @@ impl Member {
 /// A cluster in memory whose members are all connected. With an authority they use TLS.
 async fn start<const N: usize>(version: Version, authority: Option<&Authority>) -> [Member; N] {
     let scheme = if authority.is_some() { "https" } else { "http" };
-    let sockets = [(); N].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    let urls = sockets.map(|socket| vec![format!("{scheme}://{}", socket.local_addr().unwrap())]);
+    let urls = [(); N].map(|()| vec![format!("{scheme}://{}", sim_test::free_address())]);
     let named = urls.iter().enumerate().map(|(index, urls)| (format!("n{index}"), urls.clone()));
     let cluster = Cluster::new(named.collect(), "test").unwrap();
     let members: [Member; N] = std::array::from_fn(|index| {

@@ -30,7 +30,7 @@ fn patient_pool() -> Arc<Pool> {
     )
 }
 
-#[test]
+#[sim_test::test]
 fn one_thread_serves_many_quick_tasks_in_turn() {
     let (pool, (report, reports)) = (patient_pool(), channel());
     round(|| {
@@ -50,7 +50,7 @@ fn one_thread_serves_many_quick_tasks_in_turn() {
     assert_eq!(threads.len(), 1);
 }
 
-#[test]
+#[sim_test::test]
 fn stalled_and_panicking_tasks_hold_up_no_other() {
     let scheduler = Scheduler::start(16).unwrap();
     let mut releases = Vec::new();
@@ -65,7 +65,7 @@ fn stalled_and_panicking_tasks_hold_up_no_other() {
     done.recv_timeout(WAIT_MAX).unwrap();
 }
 
-#[test]
+#[sim_test::test]
 fn work_that_follows_a_sync_stays_on_its_thread() {
     let (pool, (report, threads)) = (patient_pool(), channel());
     let own = pool.clone();
@@ -79,7 +79,7 @@ fn work_that_follows_a_sync_stays_on_its_thread() {
     assert_eq!(threads.recv().unwrap(), threads.recv().unwrap());
 }
 
-#[test]
+#[sim_test::test]
 fn a_sync_does_not_wait_for_a_task_that_computes() {
     let (pool, (report, reports), (done, finished)) = (patient_pool(), channel(), channel());
     let own = pool.clone();
@@ -100,7 +100,7 @@ impl Alarm for Bell {
     }
 }
 
-#[test]
+#[sim_test::test]
 fn a_timer_rings_once_at_the_time_that_was_set_last() {
     let (scheduler, (report, rung)) = (Scheduler::start(16).unwrap(), channel());
     let bells: [Arc<dyn Alarm>; 3] = [0, 1, 2].map(|number| Arc::new(Bell(number, report.clone())) as _);
@@ -120,7 +120,7 @@ fn a_timer_rings_once_at_the_time_that_was_set_last() {
     assert!(rung.try_recv().is_err());
 }
 
-#[test]
+#[sim_test::test]
 fn distant_deadlines_share_ticks_and_none_is_early() {
     let (timers, now) = (Timers::start().unwrap(), Instant::now());
     let near = now + Duration::from_millis(5);
@@ -137,7 +137,7 @@ impl Flush for AtomicUsize {
     }
 }
 
-#[test]
+#[sim_test::test]
 fn a_round_flushes_each_target_once_at_its_end() {
     let flushes = Arc::new(AtomicUsize::new(0));
     round(|| {
@@ -150,7 +150,7 @@ fn a_round_flushes_each_target_once_at_its_end() {
     assert_eq!(flushes.load(Ordering::Relaxed), 2);
 }
 
-#[test]
+#[sim_test::test]
 fn a_flush_outside_the_round_is_immediate_and_leaves_the_round_as_it_was() {
     let flushes = Arc::new(AtomicUsize::new(0));
     let flush_three_times = || {

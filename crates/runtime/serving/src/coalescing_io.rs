@@ -135,7 +135,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn small_writes_become_one_and_arrive_in_order() {
         let (near, mut far) = duplex(1 << 20);
         let mut io = CoalescingIo::new(Counting(near, 0));
@@ -149,7 +149,7 @@ mod tests {
         assert!((0..100).all(|number| read[number * 300..][..300] == [number as u8; 300]));
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn more_than_the_buffer_or_the_peer_takes_arrives_whole() {
         let (near, mut far) = duplex(100);
         let mut io = CoalescingIo::new(near);
@@ -167,7 +167,7 @@ mod tests {
         assert_eq!(read, expected);
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_vectored_write_ends_where_the_peer_stops_taking() {
         let (near, mut far) = duplex(100);
         let (mut io, body) = (CoalescingIo::new(near), vec![b'-'; BUFFER_BYTES_MAX.get() + 1]);
@@ -185,7 +185,7 @@ mod tests {
         assert!(read == parts.concat());
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_flush_lets_others_add_to_it_first() {
         let (near, mut far) = duplex(1 << 20);
         let mut io = CoalescingIo::new(Counting(near, 0));

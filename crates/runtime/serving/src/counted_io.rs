@@ -103,7 +103,7 @@ mod tests {
     use super::*;
     use crate::hooked_io::HookedIo;
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn polling_again_does_not_begin_the_next_turn() {
         let permit = Port::new("test").admit(Ipv4Addr::LOCALHOST.into()).unwrap();
         let mut counting = Counting::new(Arc::default(), permit);
@@ -115,7 +115,7 @@ mod tests {
         assert_eq!(counting.turn_bytes, 0);
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn another_task_runs_between_the_parts_of_a_long_reply() {
         let (traffic, permit) =
             (Arc::<Traffic>::default(), Port::new("test").admit(Ipv4Addr::LOCALHOST.into()).unwrap());

@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     /// Fifty connections always have a pipeline ready. The first of them sends the neighbour its request.
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_neighbour_waits_for_one_share_and_each_connection_gets_its_turn() {
         const PIPELINE: usize = SHARE / 2;
         let (client, server) = UnixStream::pair().unwrap();

@@ -135,7 +135,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn the_hooks_see_what_the_peer_gets_wherever_a_write_is_cut_short() {
         let parts = [&b"first"[..], b"", b"second", b"3"];
         for room in 1..=13 {

@@ -180,7 +180,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test(flavor = "multi_thread")]
+    #[sim_test::test(multi_thread)]
     async fn a_profile_names_what_was_busy() {
         let stop = Arc::new(AtomicBool::new(false));
         let busy = std::thread::Builder::new().name("busy".into()).spawn({

@@ -69,7 +69,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn buffers_are_kept_for_a_moment_and_within_the_budget() {
         const BYTES: usize = SpareBuffers::KEPT_BYTES_MAX;
         let is_kept = |spare: &mut SpareBuffers, bytes| {

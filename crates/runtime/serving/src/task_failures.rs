@@ -52,7 +52,7 @@ impl Collector for TaskFailures {
 mod tests {
     use super::*;
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_broken_invariant_is_named_with_its_task_and_without_its_details() {
         let mut runs = 0;
         let service = supervisor::supervise("planner", (), |()| {

@@ -204,7 +204,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_task_is_restarted_after_a_panic_and_after_an_error_until_it_succeeds() {
         let runs = AtomicU32::new(0);
         let flaky = async |runs: &AtomicU32| match runs.fetch_add(1, Ordering::Relaxed) {
@@ -218,7 +218,7 @@ mod tests {
         assert!(failures.is_current() && !failures.has_stopped);
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_panic_is_reported_even_if_nothing_restarts() {
         report_panic("listener", Box::pin(async { panic!("a bug") })).await;
         assert!(of("listener").has_stopped);
@@ -237,7 +237,7 @@ mod tests {
         assert_eq!(of("index").broken_invariant.as_deref(), Some("OneHolder"));
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_broken_invariant_in_a_child_restarts_only_its_service_and_stays_named() {
         let runs = AtomicU32::new(0);
         let service = async |runs: &AtomicU32| {

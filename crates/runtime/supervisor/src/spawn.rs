@@ -80,7 +80,7 @@ fn poll_output(
 mod tests {
     use super::*;
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn blocking_work_returns_its_value_or_its_panic() {
         assert_eq!(spawn_blocking(|| vec![1, 2]).await.unwrap(), [1, 2]);
 
@@ -88,7 +88,7 @@ mod tests {
         assert_eq!(error.into_panic().downcast_ref(), Some(&"a bug"));
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn blocking_work_runs_without_being_awaited() {
         let (sender, done) = tokio::sync::oneshot::channel();
         drop(spawn_blocking(|| sender.send(())));

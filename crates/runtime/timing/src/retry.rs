@@ -36,7 +36,7 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn only_transient_errors_are_retried_and_only_within_the_limit() {
         for (limit, outcomes, expected) in [
             (HOUR, [Err("busy"), Err("busy"), Ok(3)], Ok(3)),
@@ -50,7 +50,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_wait_says_whether_the_condition_came_to_hold() {
         let mut answers = [false, false, true].into_iter();
         assert!(wait_until(HOUR, Duration::ZERO, || answers.next().unwrap()).await);

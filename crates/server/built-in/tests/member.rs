@@ -1,7 +1,7 @@
 //! One real member with the built-in models and services, asked over plain HTTP.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use tokio::runtime::Runtime;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const STATUS: &str = "GET /althing/v1/status";
 
-#[test]
+#[sim_test::test]
 fn status_lists_the_replicas_of_every_model_with_their_current_quotas() {
     let (runtime, dir) = (Runtime::new().unwrap(), tempfile::tempdir().unwrap());
     let (member, clients) = start(&runtime, dir.path(), &[]);
@@ -48,7 +48,7 @@ fn status_lists_the_replicas_of_every_model_with_their_current_quotas() {
     assert_eq!(running, ["default"]);
 }
 
-#[test]
+#[sim_test::test]
 fn each_socket_serves_the_routes_and_the_etcd_api_as_its_kind_allows() {
     let (runtime, dir) = (Runtime::new().unwrap(), tempfile::tempdir().unwrap());
     let [http, metrics, own] = free_addresses();
@@ -101,8 +101,7 @@ fn start(runtime: &Runtime, data_dir: &Path, more_flags: &[(&'static str, String
 }
 
 fn free_addresses<const N: usize>() -> [SocketAddr; N] {
-    let sockets = [(); N].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
-    sockets.map(|socket| socket.local_addr().expect("its address"))
+    [(); N].map(|()| sim_test::free_address())
 }
 
 /// The whole response. `line` is a method and a path, and each of `headers` ends with a line break.

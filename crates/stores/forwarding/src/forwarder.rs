@@ -298,7 +298,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_stop_passes_no_more_requests_and_still_delivers_the_replies() {
         let (mut client, near) = duplex(64);
         let (far, mut host) = duplex(64);

@@ -162,7 +162,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_tunnel_closes_after_its_last_response_even_if_the_client_still_sends() {
         let ((near_input, far_output), (far_input, near_output)) =
             (tokio::io::duplex(1 << 16), tokio::io::duplex(1 << 16));

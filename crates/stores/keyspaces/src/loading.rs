@@ -92,7 +92,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_small_keyspace_is_opened_although_large_ones_come_first_and_hang() {
         let mut gates = Vec::new();
         let mut load = |group: u64, keyspace_bytes: u64| {

@@ -9,7 +9,7 @@ use service_kit::testing::TestCluster;
 use service_kit::{AllowList, Outbound, OutboundError, StoreError, json, ops};
 use serving::routes::{Access, Route, handler};
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_watch_delivers_history_and_then_new_changes_once_each() {
     let cluster = TestCluster::start().await;
     let store = cluster.host.system().unwrap();
@@ -26,7 +26,7 @@ async fn a_watch_delivers_history_and_then_new_changes_once_each() {
     assert_eq!(store.watch("a/", first).next().await, Err(StoreError::Refused(KvError::Compacted)));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_watch_ends_at_a_revision_that_is_too_large_to_hold() {
     let cluster = TestCluster::start().await;
     let store = cluster.host.keyspace(service_kit::DEFAULT).unwrap();
@@ -42,7 +42,7 @@ async fn a_watch_ends_at_a_revision_that_is_too_large_to_hold() {
 }
 
 /// Each watch is opened just as a write is applied, between the publication of its events and of its revision if possible.
-#[tokio::test]
+#[sim_test::test]
 async fn a_watch_that_begins_during_a_write_skips_no_revision() {
     let cluster = TestCluster::start().await;
     let store = cluster.host.system().unwrap();
@@ -60,7 +60,7 @@ async fn a_watch_that_begins_during_a_write_skips_no_revision() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn with_authentication_on_a_caller_needs_a_login_and_the_right() {
     let cluster = TestCluster::start().await;
     let identify = async |authorization: Option<&str>| {
@@ -79,7 +79,7 @@ async fn with_authentication_on_a_caller_needs_a_login_and_the_right() {
     assert_eq!([b"a/1", b"b/1"].map(|key| ann.allows(&[Need::Write(key, b"")])), [Ok(true), Ok(false)]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_long_response_is_an_error_unless_the_caller_asks_for_its_start() {
     let long = Route::get(
         "/",
@@ -96,7 +96,7 @@ async fn a_long_response_is_an_error_unless_the_caller_asks_for_its_start() {
     assert_eq!(outbound.http_truncated(request(), timeout).await.unwrap().body().len(), 1 << 20);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_outbound_call_reaches_only_what_is_allowed() {
     let hello = Route::get("/", Access::Public, None, handler(&(), async |(), _, _| Ok(json::ok(&"hello"))));
     let cluster = TestCluster::start().await;
@@ -114,7 +114,7 @@ async fn an_outbound_call_reaches_only_what_is_allowed() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn steps_that_contend_for_one_row_each_take_effect_once() {
     let cluster = TestCluster::start().await;
     let store = cluster.host.keyspace(service_kit::DEFAULT).unwrap();

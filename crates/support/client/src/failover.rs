@@ -239,7 +239,7 @@ mod tests {
         client.api_json(Method::POST, "/write", Bytes::new()).await
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_write_passes_over_a_listener_that_accepts_and_never_answers() {
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, live) = server().await;
@@ -252,7 +252,7 @@ mod tests {
         assert!(again.is_err(), "the endpoint that answered is remembered");
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_member_without_a_leader_is_called_only_if_no_other_serves() {
         let ((first_address, first), (second_address, second)) = (server().await, server().await);
         let addresses = [first_address, second_address];
@@ -263,7 +263,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_write_without_an_answer_is_not_repeated_and_the_next_goes_elsewhere() {
         let ((first_address, first), (second_address, second)) = (server().await, server().await);
         let client = Client::to(&[first_address, second_address]);
@@ -275,7 +275,7 @@ mod tests {
         assert_eq!(requests([&first, &second]), [1, 1]);
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_callers_own_timeout_also_leaves_a_paused_endpoint() {
         let ((first_address, first), (second_address, second)) = (server().await, server().await);
         let client = Client::to(&[first_address, second_address]);

@@ -133,7 +133,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_lease_that_is_given_up_is_lost_at_once() {
         let test = async {
             let renewal = Renewal::start(1000, Instant::now(), async || Ok(1000));
@@ -141,6 +141,21 @@ mod tests {
             assert!(lost.as_mut().poll(&mut context).is_pending());
             renewal.give_up();
             assert!(lost.poll(&mut context).is_ready());
+        };
+        tokio::task::LocalSet::new().run_until(test).await;
+    }
+
+    /// A lock's holder stops its command at this notice, before the lease can pass to somebody else.
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    #[sim_test::test]
+    async fn the_loss_of_a_lease_is_announced_by_its_margin_while_renewals_hang() {
+        let test = async {
+            let sent = Instant::now();
+            let renewal = Renewal::start(2, sent, async || std::future::pending().await);
+            renewal.nearly_lost(Duration::from_millis(500)).await;
+            assert!((1_500..1_505).contains(&sent.elapsed().as_millis()));
+            renewal.lost().await;
+            assert!((2_000..2_005).contains(&sent.elapsed().as_millis()));
         };
         tokio::task::LocalSet::new().run_until(test).await;
     }

@@ -144,7 +144,7 @@ pub mod testing {
 mod tests {
     use super::*;
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn records_become_urls_those_with_tls_too() {
         let resolver = testing::resolver(&[
             ("_etcd-server._tcp.example.com.", "a.example.com.", 2380),

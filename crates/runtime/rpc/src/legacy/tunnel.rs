@@ -171,7 +171,7 @@ mod tests {
     use super::*;
     use crate::stream::{Stream, join};
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn each_direction_arrives_whole_and_ends_on_its_own() {
         let ([mut near, mut far], tables) = pair(usize::MAX);
         let request = pattern(10 * CHUNK_BYTES + 7);
@@ -194,7 +194,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_reader_that_pauses_stops_the_writer_and_misses_nothing() {
         let ([mut near, mut far], _) = pair(usize::MAX);
         let sent = pattern(20 * CHUNK_BYTES);
@@ -205,7 +205,7 @@ mod tests {
         assert!(read_all(&mut far).await == sent);
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn after_a_lost_message_only_a_prefix_arrives_and_both_ends_notice() {
         let ([mut near, mut far], _) = pair(3);
         let sent = pattern(20 * CHUNK_BYTES);

@@ -238,7 +238,7 @@ mod tests {
     /// Each way to spell the name: indexed and remembered, indexed only, and in full.
     const NAMES: [&[u8]; 3] = [b"\x41", b"\x01", b"\x00\x0a:authority"];
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn an_invalid_authority_is_replaced_however_it_is_coded_and_split() {
         let long = format!("unix:///{}", "a".repeat(300));
         for (invalid, valid) in [
@@ -274,7 +274,7 @@ mod tests {
         assert_eq!(repaired(&headers("a/b")), Some(headers("a-b")));
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn other_connections_lose_the_filter_at_their_first_request() {
         let valid = connection(&[request(&[NAMES[0], &huffman("[::1]:2379")].concat())]);
         for sent in [valid, b"PUT / HTTP/1.0\r\n\r\n".to_vec()] {

@@ -181,7 +181,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn the_deadline_holds_until_the_first_frame_is_complete() {
         let opening = [PREFACE, &frame(SETTINGS, 0, 6)].concat();
         let mut io = ConnectionGuard::new(HOUR, None);
@@ -192,7 +192,7 @@ mod tests {
         assert!(io.deadline.is_none());
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn http1_is_left_to_hyper() {
         let mut io = ConnectionGuard::new(HOUR, Some(HOUR));
         io.on_received(b"POST /").unwrap();
@@ -200,7 +200,7 @@ mod tests {
         io.on_received(&frame(PING, 0, 8).repeat(10)).unwrap();
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn the_third_early_ping_since_the_last_response_closes_the_connection() {
         let mut io = ConnectionGuard::new(HOUR, Some(HOUR));
         let ping = frame(PING, 0, 8);

@@ -90,7 +90,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn bodies_are_read_as_people_save_them_within_a_limit() {
         assert_eq!(read::<Value>(full_body("\u{feff}{\"a\":1}\r\n")).await.unwrap(), json!({ "a": 1 }));
         assert_eq!(read::<Value>(full_body("")).await.unwrap(), json!({}));

@@ -317,7 +317,7 @@ mod tests {
     }
 
     /// Unmerged, these frames are half as many again as `h2` allows.
-    #[tokio::test]
+    #[sim_test::test]
     async fn bursts_on_several_streams_wait_for_their_handlers() {
         const STREAMS: u32 = 8;
         const FRAMES: usize = 12_500;

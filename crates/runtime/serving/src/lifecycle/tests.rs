@@ -17,15 +17,18 @@ use crate::http::{full_body, responder};
 use crate::routes::Pending;
 use crate::{Handler, Peer};
 
-/// Answers each byte with one, and reports all that it could read.
+/// Answers each byte with one, and reports all that it has read. Marked input is reported in capitals.
 #[derive(Clone)]
 struct Recorder(mpsc::UnboundedSender<Vec<u8>>);
 
 impl Handler for Recorder {
-    fn serve(self, mut stream: Box<dyn Stream>, _: Peer) -> Pending<'static, ()> {
+    fn serve(self, mut stream: Box<dyn Stream>, peer: Peer) -> Pending<'static, ()> {
         Box::pin(async move {
             let mut input = Vec::new();
             while let Ok(count @ 1..) = stream.read_buf(&mut input).await {
+                if peer.abandonment.is_marked() {
+                    input.iter_mut().rev().take(count).for_each(u8::make_ascii_uppercase);
+                }
                 stream.write_all(&vec![b'.'; count]).await.ok();
             }
             self.0.send(input).unwrap();
@@ -65,8 +68,8 @@ fn send(mut client: &std::net::TcpStream, bytes: &[u8]) {
     std::io::Write::write_all(&mut client, bytes).unwrap();
 }
 
-#[tokio::test]
-async fn input_that_waited_through_a_pause_runs_only_if_its_client_has_stayed() {
+#[sim_test::test]
+async fn input_that_waited_through_a_pause_is_marked_unless_its_client_has_stayed() {
     let (server, mut inputs) = Server::recording().await;
     let leaving = server.client().await;
     let staying = server.client().await;
@@ -76,7 +79,7 @@ async fn input_that_waited_through_a_pause_runs_only_if_its_client_has_stayed() 
     send(&staying, b"b");
     server.tasks.lifecycle().pretend_pause();
 
-    assert_eq!(inputs.recv().await.unwrap(), b"a");
+    assert_eq!(inputs.recv().await.unwrap(), b"aLATE");
     let mut staying = TcpStream::from_std(staying).unwrap();
     staying.read_u8().await.unwrap();
     staying.write_all(b"c").await.unwrap();
@@ -84,8 +87,8 @@ async fn input_that_waited_through_a_pause_runs_only_if_its_client_has_stayed() 
     assert_eq!(inputs.recv().await.unwrap(), b"abc");
 }
 
-#[tokio::test]
-async fn a_client_that_came_and_left_during_a_pause_runs_nothing() {
+#[sim_test::test]
+async fn the_input_of_a_client_that_came_and_left_during_a_pause_is_marked() {
     let (server, mut inputs) = Server::recording().await;
     let _earlier = server.client().await;
 
@@ -95,11 +98,11 @@ async fn a_client_that_came_and_left_during_a_pause_runs_nothing() {
     server.tasks.lifecycle().pretend_pause();
 
     for _ in 0..100 {
-        assert_eq!(inputs.recv().await.unwrap(), b"");
+        assert_eq!(inputs.recv().await.unwrap(), b"LATE");
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_client_that_half_closes_long_after_a_pause_is_served() {
     let (server, mut inputs) = Server::recording().await;
     let idle = server.client().await;
@@ -132,7 +135,7 @@ impl Handler for Paths {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_http2_request_that_was_cancelled_during_a_pause_does_not_run() {
     fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
         [&[0, 0, payload.len() as u8, kind, flags, 0, 0, 0, stream], payload].concat()
@@ -158,6 +161,44 @@ async fn an_http2_request_that_was_cancelled_during_a_pause_does_not_run() {
     assert_eq!(*lock(&paths), ["/b"]);
 }
 
+#[sim_test::test]
+async fn a_proxy_gets_no_input_of_a_client_that_left_during_a_pause() {
+    let lifecycle = Tasks::default().lifecycle();
+    let (near, mut client) = tokio::io::duplex(16);
+    let mut stream = lifecycle.guard(Box::new(near));
+    client.write_all(b"late").await.unwrap();
+    drop(client);
+    lifecycle.pretend_pause();
+    assert_eq!(stream.read_u8().await.unwrap_err().kind(), std::io::ErrorKind::ConnectionAborted);
+}
+
+#[sim_test::test]
+async fn a_half_closed_http_client_is_served_except_for_a_write_that_waited_through_a_pause() {
+    let cases = [
+        ("POST /put", false, 200),
+        ("GET /health", true, 200),
+        ("POST /v3/kv/range", true, 200),
+        ("POST /put", true, 503),
+    ];
+    for (request, is_paused, status) in cases {
+        let (tasks, paths) = (Tasks::default(), Arc::<Mutex<Vec<String>>>::default());
+        let handler = Paths(tasks.shutdown(), paths.clone());
+        let server = Server::start(tasks, handler).await;
+        let client = std::net::TcpStream::connect(server.address).unwrap();
+        send(&client, format!("{request} HTTP/1.1\r\nhost: h\r\ncontent-length: 2\r\n\r\n{{}}").as_bytes());
+        client.shutdown(std::net::Shutdown::Write).unwrap();
+        if is_paused {
+            server.tasks.lifecycle().pretend_pause();
+        }
+
+        client.set_nonblocking(true).unwrap();
+        let mut response = String::new();
+        TcpStream::from_std(client).unwrap().read_to_string(&mut response).await.unwrap();
+        assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{request}: {response}");
+        assert_eq!(lock(&paths).len(), usize::from(status == 200), "{request}");
+    }
+}
+
 /// Answers at length when the server stops, and never reads.
 #[derive(Clone)]
 struct LastReply(Shutdown);
@@ -174,7 +215,7 @@ impl Handler for LastReply {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn unread_input_does_not_destroy_the_last_reply_of_a_stop() {
     let tasks = Tasks::default();
     let handler = LastReply(tasks.shutdown());
@@ -189,7 +230,7 @@ async fn unread_input_does_not_destroy_the_last_reply_of_a_stop() {
     stopped.await.unwrap();
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn being_cut_off_ends_only_the_waits_that_promise_fresh_state_of_that_keyspace() {
     let tasks = Tasks::default();
     let lifecycle = tasks.lifecycle();
@@ -206,7 +247,7 @@ async fn being_cut_off_ends_only_the_waits_that_promise_fresh_state_of_that_keys
     assert_eq!(ends(Freshness::StaleAllowed), None);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_replacement_ends_the_earlier_waits_of_every_port() {
     let member = Tasks::default();
     let port = Tasks::within(&member.lifecycle());

@@ -247,7 +247,7 @@ mod tests {
 
     const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_verdict_is_remembered_until_the_stored_hashes_change() {
         let passwords = Passwords::new(4);
         let new = passwords.hash("new".into()).await.unwrap();
@@ -261,19 +261,19 @@ mod tests {
         assert_eq!(passwords.check(HERE, "ann", "old", &[&new]).await, Err(PasswordError::Stopped));
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn parallel_guesses_are_throttled_and_the_right_password_still_works() {
         let (checked, right) = attempts(|number| format!("guess {number}")).await;
         assert!((5..=9).contains(&checked), "{checked} of 60 were checked");
         assert_eq!(right, Ok(Some(0)));
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn one_outdated_password_is_one_guess() {
         assert_eq!(attempts(|_| "outdated".to_owned()).await, (60, Ok(Some(0))));
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_guess_counts_even_if_its_client_hangs_up() {
         let passwords = Passwords::new(4);
         let _busy = passwords.workers.acquire_many(AT_ONCE as u32).await.unwrap();
@@ -285,7 +285,7 @@ mod tests {
         assert!(throttle.lock().await.paused_until(start).is_some());
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn equal_attempts_from_many_addresses_cost_one_hash() {
         let passwords = Passwords::new(4);
         let hash = bcrypt::hash("right", 4).unwrap();
@@ -297,7 +297,7 @@ mod tests {
         assert_eq!(passwords.jobs_begun.get(), 2);
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_hash_outlives_its_client_but_does_not_begin_without_one() {
         let passwords = Passwords::new(4);
         let hash = bcrypt::hash("right", 6).unwrap();
@@ -312,7 +312,7 @@ mod tests {
         assert_eq!(passwords.jobs_begun.get(), 1);
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn nobody_has_no_password() {
         let passwords = Passwords::new(4);
         assert_eq!(passwords.check(HERE, "eve", "", &[]).await, Ok(None));

@@ -99,7 +99,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn an_idle_read_is_checked_once_for_each_change_of_users() {
         let users = Users::default();
         let mut read = Box::pin(unless_revoked(&users, pending::<()>()));
@@ -113,7 +113,7 @@ mod tests {
         assert_eq!(read.now_or_never(), Some(Err(ApiError::denied("revoked"))));
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn an_idle_stream_ends_at_a_revocation_that_could_not_be_read_at_first() {
         let users = Arc::new(Users::default());
         let idle = StreamBody::new(stream::pending::<io::Result<Frame<Bytes>>>());

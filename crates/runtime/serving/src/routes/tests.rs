@@ -8,7 +8,7 @@ use serde_json::json;
 use super::*;
 use crate::http::{ApiError, full_body};
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_most_specific_route_answers_in_any_order() {
     for is_reversed in [false, true] {
         let mut routes = vec![
@@ -38,7 +38,7 @@ async fn the_most_specific_route_answers_in_any_order() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn another_spelling_of_a_path_has_the_same_route_and_access_rule() {
     let table = table(vec![
         Route::fallback("/a", Access::Public, says("below")).rewriting(without_extra_slashes),
@@ -51,14 +51,14 @@ async fn another_spelling_of_a_path_has_the_same_route_and_access_rule() {
     assert!(call(&table, "GET /a//").await.starts_with("401"));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn parameters_stay_percent_encoded() {
     let table = table(vec![Route::get("/k/{space}/keys/{*id}", Access::Public, None, says("key"))]).unwrap();
     assert_eq!(call(&table, "GET /k/s/keys/a%2Fb/%FF/?x=1").await, "200 key a%2Fb/%FF/");
     assert!(table.owns("/k/s/keys/a/b") && !table.owns("/k/s/keys/") && !table.owns("/k/s"));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_refused_request_never_reaches_its_handler_and_is_answered_in_the_routes_format() {
     let unreachable = handler(&(), async |(), (), _| panic!("the handler ran"));
     let route = Route::get("/secret", Access::Root, None, unreachable)
@@ -78,7 +78,7 @@ fn routes_that_clash_or_are_malformed_are_an_error() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn the_served_document_describes_the_routes_and_their_types() {
     /// A colour.
     #[derive(schemars::JsonSchema, serde::Deserialize)]

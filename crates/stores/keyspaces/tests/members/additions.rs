@@ -9,7 +9,7 @@ use types::{NodeId, Wire};
 use crate::harness::{Members, WAIT_MAX, until};
 
 /// Each request draws an id of its own, and none has seen the others when it checks that the address is free.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn an_addition_that_is_sent_to_every_member_at_once_adds_one() {
     let members = Members::start(3).await;
     let add = async |index: usize| {
@@ -26,7 +26,7 @@ async fn an_addition_that_is_sent_to_every_member_at_once_adds_one() {
     assert_eq!(keyspaces.default_store().members().len(), 4);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_standby_becomes_a_full_member_although_the_member_that_adds_it_crashes_halfway() {
     let (mut members, standby) = (Members::start(1).await, NodeId(100));
     until(async || members.at(0).has(Feature::SelfHealing)).await;

@@ -10,7 +10,7 @@ use crate::harness::{Members, until};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_deletion_waits_for_prepared_branches_and_a_later_keyspace_repeats_no_fence() {
     let members = Members::existing(1).await;
     let keyspaces = members.at(0);

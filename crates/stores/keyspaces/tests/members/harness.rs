@@ -1,6 +1,5 @@
 //! Starts and stops the members of a test.
 
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -37,13 +36,10 @@ impl Members {
     }
 
     fn plan(count: usize) -> Members {
-        let listeners: Vec<_> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let member = |(index, listener): (usize, &TcpListener)| {
-            (format!("n{index}"), vec![format!("http://{}", listener.local_addr().unwrap())])
-        };
+        let member = |index| (format!("n{index}"), vec![format!("http://{}", sim_test::free_address())]);
         Members {
-            running: listeners.iter().map(|_| None).collect(),
-            cluster: Cluster::new(listeners.iter().enumerate().map(member).collect(), "test").unwrap(),
+            running: (0..count).map(|_| None).collect(),
+            cluster: Cluster::new((0..count).map(member).collect(), "test").unwrap(),
             directory: tempfile::tempdir().unwrap(),
         }
     }

@@ -5,7 +5,7 @@ use keyspaces::{CatalogError, ETCD, Keyspaces, Survivor};
 
 use crate::harness::{Members, until};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn finalizing_converts_the_catalog_and_lifts_the_limit_on_groups() {
     let mut members = Members::existing(1).await;
     let keyspaces = members.at(0);

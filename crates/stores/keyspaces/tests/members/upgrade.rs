@@ -4,7 +4,7 @@ use keyspaces::{ETCD, Feature, KeyspaceError, Keyspaces, Version};
 
 use crate::harness::{Members, WAIT_MAX, until};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn a_new_cluster_and_its_keyspaces_start_at_the_newest_version() {
     let members = Members::start(3).await;
     let keyspaces = members.at(0);
@@ -18,7 +18,7 @@ async fn a_new_cluster_and_its_keyspaces_start_at_the_newest_version() {
     assert_eq!(group.node.version(), Version::SUPPORTED);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn an_existing_cluster_keeps_its_version_until_it_is_finalized_with_every_member() {
     let mut members = Members::existing(3).await;
     let keyspaces = members.at(0);
@@ -49,7 +49,7 @@ async fn an_existing_cluster_keeps_its_version_until_it_is_finalized_with_every_
     assert_eq!(versions(&keyspaces).await, finalized);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[sim_test::test(multi_thread)]
 async fn finalizing_creates_no_catalog() {
     let members = Members::existing(1).await;
     assert_eq!(versions(&members.at(0)).await, (vec![Version::UNBOUND], vec![Version::BASE]));

@@ -10,7 +10,7 @@ use super::*;
 const TIMEOUT: Duration = Duration::from_secs(30);
 const LOGIN: &str = "proxy-authorization: basic yw5uonnly3jlda==";
 
-#[tokio::test]
+#[sim_test::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "other systems may reset a handshake when the backlog is full")]
 async fn a_silent_address_does_not_hide_the_next() {
     // A listener whose backlog is full drops further handshakes.
@@ -25,14 +25,14 @@ async fn a_silent_address_does_not_hide_the_next() {
 }
 
 #[cfg(target_os = "linux")]
-#[tokio::test]
+#[sim_test::test]
 async fn a_refusal_keeps_its_kind() {
     let closed = bound();
     let error = dial::connect_any(&[closed.local_addr().unwrap()]).await.unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::ConnectionRefused);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_proxy_gets_a_name_only_if_that_name_is_allowed() {
     let (proxy, mut heads) = server().await;
     let (target, mut direct) = server().await;
@@ -61,7 +61,7 @@ async fn a_proxy_gets_a_name_only_if_that_name_is_allowed() {
     assert!(Proxies::new("http://no proxy", "").is_err());
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_name_that_only_the_proxy_resolves_passes_the_check() {
     let proxies = Proxies::new("http://127.0.0.1:1", "").unwrap();
     let outbound = Outbound::new("pay.invalid".parse().unwrap()).through(Some(proxies));
