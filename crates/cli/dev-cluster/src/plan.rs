@@ -199,6 +199,11 @@ impl Plan {
     /// # Errors
     /// Another program listens on one of the ports.
     pub fn reserve_ports(&mut self, is_stored: bool) -> Result<(), Failure> {
+        self.reserve_ports_with(is_stored, &mut || std::thread::sleep(PORT_RETRY_DELAY))
+    }
+
+    /// Calls `wait` between attempts.
+    fn reserve_ports_with(&mut self, is_stored: bool, wait: &mut dyn FnMut()) -> Result<(), Failure> {
         let mut held = self.reserve_free_ports()?;
         let must_wait = |nodes: &[NodePlan], held: &[u16]| {
             is_stored && nodes.iter().filter(|node| held.contains(&node.peer_port)).count() > 1
@@ -209,7 +214,7 @@ impl Plan {
             ));
         }
         while must_wait(&self.nodes, &held) {
-            std::thread::sleep(PORT_RETRY_DELAY);
+            wait();
             held = self.reserve_free_ports()?;
         }
         for NodePlan { name, client_port, peer_port, .. } in &mut self.nodes {
@@ -433,11 +438,9 @@ mod tests {
             node.peer_port = port;
         }
         let [brief, _lasting] = held;
-        std::thread::spawn(move || {
-            std::thread::sleep(PORT_RETRY_DELAY / 2);
-            drop(brief);
-        });
-        plan.reserve_ports(true).unwrap();
+        let mut brief = Some(brief);
+        plan.reserve_ports_with(true, &mut || brief = None).unwrap();
+        assert!(brief.is_none(), "it has not waited");
         assert_eq!(plan.nodes[0].peer_port, ports[0]);
         assert_ne!(plan.nodes[1].peer_port, ports[1]);
     }

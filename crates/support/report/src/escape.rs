@@ -51,12 +51,21 @@ mod tests {
     #[test]
     fn a_shell_reads_back_the_word_that_was_quoted() {
         assert_eq!(shell_word("n1=http://a:1,n2=http://b:1"), "n1=http://a:1,n2=http://b:1");
-        for word in ["", "my node;x", "it's $HOME `id` *", "~", "http://[::1]:2380", "a\x1b1\n'\\ é"] {
-            let quoted = shell_word(word);
-            assert!(!quoted.contains(is_control), "{quoted:?}");
+        for (word, quoted) in [
+            ("", "''"),
+            ("my node;x", "'my node;x'"),
+            ("it's $HOME `id` *", r"'it'\''s $HOME `id` *'"),
+            ("~", "'~'"),
+            ("http://[::1]:2380", "'http://[::1]:2380'"),
+            ("a\x1b1\n'\\ é", r"$'a\0331\012\'\\ \303\251'"),
+        ] {
+            assert_eq!(shell_word(word), quoted);
+            // Where bash is installed, it confirms the table. Not every `sh` knows `$'…'`.
             let script = format!("printf '<%s>' {quoted}");
-            let printed = std::process::Command::new("bash").args(["-c", &script]).output().unwrap().stdout;
-            assert_eq!(String::from_utf8(printed).unwrap(), format!("<{word}>"));
+            match std::process::Command::new("bash").env_remove("BASH_ENV").args(["-c", &script]).output() {
+                Ok(output) => assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("<{word}>")),
+                Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::NotFound),
+            }
         }
     }
 }

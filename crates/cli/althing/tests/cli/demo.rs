@@ -1,8 +1,10 @@
 //! `althing demo` as a command. The crate `lab` checks what each guide prints.
 
-use std::net::TcpStream;
+use std::io::Read;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 
-use crate::process::{failure_of, stdout_of};
+use crate::process::{PROGRAM, command, failure_of, stdout_of};
 
 #[test]
 fn topics_are_listed_and_found() {
@@ -13,8 +15,14 @@ fn topics_are_listed_and_found() {
 
 #[test]
 fn a_failover_loses_no_write_and_leaves_no_member() {
-    let output = stdout_of(&["demo", "failover"]);
+    // The members inherit descriptor 3, so the output ends only once all of them have.
+    let (mut reader, writer) = UnixStream::pair().unwrap();
+    let script = ["-c", r#"exec "$0" demo failover 3>&1"#, PROGRAM];
+    let ended = command("sh").args(script).stdout(OwnedFd::from(writer)).output().unwrap();
+    assert!(ended.status.success(), "{ended:?}");
+    let mut output = String::new();
+    reader.set_nonblocking(true).unwrap();
+    reader.read_to_string(&mut output).expect("no member outlives the demo");
     assert!(output.contains("Verdict: 200 writes acknowledged, 0 lost."), "{output}");
-    let members = output.lines().filter_map(|line| line.split_once(" serves at "));
-    assert_eq!(members.filter(|(_, address)| TcpStream::connect(address).is_err()).count(), 3);
+    assert_eq!(output.matches(" serves at ").count(), 3, "{output}");
 }

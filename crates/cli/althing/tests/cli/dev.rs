@@ -1,7 +1,8 @@
 //! `althing dev`: a cluster that mends itself, keeps its data, and leaves no process behind.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::TcpListener;
+use std::ops::Range;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Mutex;
@@ -15,15 +16,18 @@ use crate::process::{PROGRAM, failure_of, free_port, spawn, stdout_of, text, wai
 /// The ports of clusters from neighbouring base ports overlap. A poisoned lock excludes the others as well.
 static ONE_CLUSTER: Mutex<()> = Mutex::new(());
 
-/// A base port from which four nodes' ports fit, none of which is in use.
+/// The second and third nodes' ports are 20,000 and 30,000 higher. From here they stay below the ephemeral range, where an outgoing
+/// connection could take them, and apart from the ports of other tests and of the developer's own `dev`.
+const BASE_PORTS: Range<u16> = 1_400..2_100;
+
+/// A base port from which three nodes' ports are free.
 fn base_port() -> u16 {
-    wait_for("four pairs of free ports", || {
-        // Above the ports that other tests are given.
-        let port = 6_000 + free_port();
+    wait_for("three pairs of free ports", || {
+        let port = BASE_PORTS.start + free_port() % (BASE_PORTS.end - BASE_PORTS.start);
         let free = |offset: u16| {
             [0, 1].iter().all(|more| TcpListener::bind(("127.0.0.1", port + offset + more)).is_ok())
         };
-        [0, 20_000, 30_000, 40_000].into_iter().all(free).then_some(port)
+        [0, 20_000, 30_000].into_iter().all(free).then_some(port)
     })
 }
 
@@ -109,13 +113,16 @@ fn a_port_in_use_is_named() {
 fn outgoing_connections_on_its_ports_stop_neither_a_new_cluster_nor_a_stored_one() {
     let _turn = ONE_CLUSTER.lock();
     let dir = tempfile::tempdir().unwrap();
-    let port = base_port();
+    // The fourth node's ports are in the ephemeral range, so any other connection may be there first.
+    let (port, held) = wait_for("a fourth pair of free ports", || {
+        let port = base_port();
+        Some((port, [hold(port + 40_000).ok()?, hold(port + 40_001).ok()?]))
+    });
     let address = |dev: &mut Logged, node: &str, column: usize| {
         let row = dev.wait_for_line(&format!("{node}.log")).unwrap();
         row.split_whitespace().nth(column).unwrap().to_owned()
     };
 
-    let held = [hold(port + 40_000), hold(port + 40_001)];
     let mut dev = start(dir.path(), port, &["--nodes=4"]);
     dev.wait_for_line(&format!("holds port {}: n4 uses", port + 40_001)).unwrap();
     assert_eq!(address(&mut dev, "n2", 2), format!("127.0.0.1:{}", port + 20_001));
@@ -125,7 +132,7 @@ fn outgoing_connections_on_its_ports_stop_neither_a_new_cluster_nor_a_stored_one
     assert!(dev.wait().unwrap().success(), "{}", dev.said());
     drop(held);
 
-    let _held = hold(port + 20_001);
+    let _held = hold(port + 20_001).unwrap();
     let mut dev = start(dir.path(), port, &["--nodes=4"]);
     dev.wait_for_line(&format!("holds port {}: n2 uses", port + 20_001)).unwrap();
     assert_eq!(address(&mut dev, "n4", 2), moved);
@@ -186,13 +193,13 @@ fn a_script_kills_the_leader_that_it_found_and_reaches_no_other_server() {
 }
 
 /// Occupies a port as an outgoing connection does: without listening, and without `SO_REUSEADDR`.
-fn hold(port: u16) -> TcpSocket {
-    let socket = TcpSocket::new_v4().unwrap();
+fn hold(port: u16) -> io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
     // An earlier cluster's connections may linger on the port.
-    socket.set_reuseaddr(true).unwrap();
-    socket.bind(([127, 0, 0, 1], port).into()).unwrap();
+    socket.set_reuseaddr(true)?;
+    socket.bind(([127, 0, 0, 1], port).into())?;
     // Linux remembers that all sockets on a port allow reuse, until one of them listens.
-    drop(TcpListener::bind(("127.0.0.1", port)).unwrap());
-    socket.set_reuseaddr(false).unwrap();
-    socket
+    drop(TcpListener::bind(("127.0.0.1", port))?);
+    socket.set_reuseaddr(false)?;
+    Ok(socket)
 }

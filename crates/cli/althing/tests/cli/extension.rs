@@ -2,7 +2,6 @@
 
 use std::io;
 use std::path::Path;
-use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -103,10 +102,8 @@ async fn get(client: &Client, path: &str) -> Value {
 }
 
 fn althing(member: &Client, command: &str) -> String {
-    let output = Command::new(env!("CARGO_BIN_EXE_althing"))
-        .args([command, "--endpoints", &member.each()[0].0])
-        .output();
-    String::from_utf8(output.unwrap().stdout).unwrap()
+    let output = crate::process::run(&[command, "--endpoints", &member.each()[0].0]);
+    String::from_utf8(output.stdout).unwrap()
 }
 
 struct Greeter;

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
@@ -275,7 +274,7 @@ fn a_member_starts_from_its_files_with_tls_authentication_and_encryption() {
     let shell = |script: &str| {
         let arguments =
             ["-c", &format!(". \"$1\" && {script}"), env!("CARGO_BIN_EXE_althing"), &admin.file("admin.env")];
-        Command::new("sh").args(arguments).output().unwrap()
+        crate::process::command("sh").args(arguments).output().unwrap()
     };
     // On a busy machine, checking the password can take longer than the default time-out.
     let put = shell("\"$0\" put a 1 --command-timeout 60s --dial-timeout 60s");

@@ -1,10 +1,8 @@
 //! `althing lock` and `althing elect`: one holder at a time, and none that does not know that it has lost.
 
-use std::time::Instant;
-
 use rustix::process::Signal;
 
-use crate::process::{Server, althing, run, spawn, text};
+use crate::process::{Server, althing, command, run, spawn, text};
 
 #[test]
 fn a_command_runs_with_its_fencing_number_and_its_exit_code_is_passed_on() {
@@ -37,17 +35,16 @@ fn the_second_holder_waits_for_the_first() {
     assert_eq!(server.client(&["get", "l/", "--prefix", "--count-only"]), "0\n");
 }
 
-/// The command must be dead before the lease can have passed to somebody else.
+/// The command must be dead before the lease can have passed to somebody else. The holder prints this warning only while the lease
+/// still runs; the tests of `client::session` check when.
 #[test]
 fn a_command_whose_lease_cannot_be_renewed_is_stopped() {
     let server = Server::start();
     let lock = ["lock", "l", "--ttl", "2", "--", "sh", "-c", "echo started; exec sleep 100"];
     let mut holder = spawn(&server.with_endpoint(&lock));
     holder.wait_for_line("started").unwrap();
-    let stopped = Instant::now();
     server.process.signal(Signal::STOP).unwrap();
-    let status = holder.wait_for_line("cannot renew the lease").unwrap();
-    assert!(stopped.elapsed().as_secs_f64() < 2.5, "{status}");
+    holder.wait_for_line("cannot renew the lease").unwrap();
     server.process.signal(Signal::CONT).unwrap();
     assert!(!holder.wait().unwrap().success());
 }
@@ -112,14 +109,22 @@ fn a_command_reaches_the_locks_keyspace_and_fails_if_the_lock_was_broken_meanwhi
 #[cfg_attr(not(target_os = "linux"), ignore = "needs util-linux's script and GNU's timeout")]
 fn a_command_can_read_the_terminal_and_its_caller_gets_it_back() {
     use std::io::Write;
-    use std::process::{Command, Stdio};
+    use std::process::Stdio;
 
+    // BusyBox has programs of both names, with other options.
+    for program in ["script", "timeout"] {
+        if !command(program).arg("--version").output().is_ok_and(|output| output.status.success()) {
+            // `eprintln!` would be captured, and hidden.
+            writeln!(std::io::stderr(), "not run: the test of a terminal needs `{program}`").unwrap();
+            return;
+        }
+    }
     let server = Server::start();
     let lock = server.with_endpoint(&["lock", "l"]).join(" ");
     let script = format!(
         "\"$PROGRAM\" {lock} -- timeout --foreground 60 sh -c 'read a; echo job:$a'; read b; echo caller:$b"
     );
-    let mut command = Command::new("script");
+    let mut command = command("script");
     command
         .args(["-qec", &script, "/dev/null"])
         .envs([("SHELL", "/bin/sh"), ("PROGRAM", env!("CARGO_BIN_EXE_althing"))]);

@@ -2,7 +2,9 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
+use std::time::{Duration, Instant};
 
+use cluster::wait::PATIENCE;
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -229,15 +231,27 @@ fn a_mirror_has_its_sources_users_and_expires_nothing_until_it_is_promoted() {
     assert_eq!(delay_ms("--no-source-user"), None, "the source needs the login");
     assert_eq!(delay_ms("--delay 0"), Some(0));
 
-    let lease = as_root(&source, "lease grant 4").unwrap();
-    let lease = lease
-        .split_whitespace()
-        .find(|word| word.len() > 8 && u64::from_str_radix(word, 16).is_ok())
-        .unwrap();
-    as_root(&source, &format!("put k v --lease {lease}")).unwrap();
-    wait_for("the key", || as_root(&mirror, "get k"));
-    source.stop(Signal::KILL);
-    std::thread::sleep(std::time::Duration::from_secs(5));
+    // The source must die before it can expire the lease. If the machine was too slow for that, repeat with a longer one.
+    let mut ttl = Duration::from_secs(2);
+    loop {
+        let deadline = Instant::now() + ttl;
+        let granted = as_root(&source, &format!("lease grant {}", ttl.as_secs())).unwrap();
+        let is_id = |word: &&str| word.len() > 8 && u64::from_str_radix(word, 16).is_ok();
+        let lease = granted.split_whitespace().find(is_id).unwrap();
+        let is_mirrored = || as_root(&mirror, "get k").is_some_and(|value| value.trim() == lease);
+        let is_late = || Instant::now() >= deadline;
+        let put = as_root(&source, &format!("put k {lease} --lease {lease}"));
+        assert!(put.is_some() || is_late(), "the put failed while its lease lived");
+        wait_for("the key", || (is_mirrored() || is_late()).then_some(()));
+        source.stop(Signal::KILL);
+        if !is_late() {
+            break;
+        }
+        ttl *= 2;
+        assert!(ttl < PATIENCE, "the key never reached the mirror");
+        source.restart();
+    }
+    std::thread::sleep(ttl + Duration::from_secs(1));
     assert!(as_root(&mirror, "get k").is_some(), "the mirror has expired a lease");
     as_root(&mirror, "mirror promote --force").unwrap();
     wait_for("the lease's end", || as_root(&mirror, "get k").is_none().then_some(()));

@@ -1,7 +1,10 @@
 //! Running the program and talking to it. Layouts, ports, processes and waits are those of `cluster`.
 
 use std::io::Write;
+use std::num::NonZero;
 use std::process::{Command, ExitStatus, Output, Stdio};
+use std::sync::{Condvar, Mutex};
+use std::thread;
 
 use cluster::Cluster;
 use cluster::process::Logged;
@@ -14,10 +17,59 @@ pub const READY: &str = "ready to serve client requests";
 
 pub const PROGRAM: &str = env!("CARGO_BIN_EXE_althing");
 
+/// The only variables that a process inherits. The developer's others could configure it, or send it to a proxy.
+const INHERITED: [&str; 4] = ["PATH", "TMPDIR", "RUST_BACKTRACE", "LLVM_PROFILE_FILE"];
+
+/// Each test runs several processes on the real clock. With more tests at once, the commands' own time-outs would pass.
+const TESTS_PER_CORE: usize = 2;
+
+static RUNNING_TESTS: Mutex<usize> = Mutex::new(0);
+static TEST_ENDED: Condvar = Condvar::new();
+
+thread_local! {
+    /// A test's thread holds it from its first process to its end.
+    static PERMIT: Permit = Permit::acquire();
+}
+
+/// The right to run processes, whatever `--test-threads` says.
+struct Permit;
+
+impl Permit {
+    fn acquire() -> Permit {
+        let limit = TESTS_PER_CORE * thread::available_parallelism().map_or(1, NonZero::get);
+        *TEST_ENDED.wait_while(RUNNING_TESTS.lock().unwrap(), |running| *running >= limit).unwrap() += 1;
+        Permit
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        *RUNNING_TESTS.lock().unwrap() -= 1;
+        TEST_ENDED.notify_one();
+    }
+}
+
+/// Waits until the calling test may run processes.
+fn await_permit() {
+    // The threads that a test starts have no name, and share its permit.
+    if thread::current().name().is_some() {
+        PERMIT.with(|_| ());
+    }
+}
+
+/// Any program, in a clean environment.
+pub fn command(program: &str) -> Command {
+    await_permit();
+    let mut command = Command::new(program);
+    let inherited = INHERITED.iter().filter_map(|name| Some((name, std::env::var_os(name)?)));
+    command.env_clear().envs(inherited);
+    command
+}
+
 /// The program with these arguments, in a clean environment.
 pub fn althing(arguments: &[&str]) -> Command {
-    let mut command = Command::new(PROGRAM);
-    command.args(arguments).env_remove("ALTHING_ENDPOINTS").env_remove("ETCDCTL_ENDPOINTS");
+    let mut command = command(PROGRAM);
+    command.args(arguments);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
@@ -54,10 +106,12 @@ pub fn text(bytes: &[u8]) -> String {
 
 /// Polls until `found` finds something.
 pub fn wait_for<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
+    await_permit();
     wait::closely(PATIENCE, what, || Ok(found())).unwrap()
 }
 
 pub fn free_port() -> u16 {
+    await_permit();
     cluster::free_port().unwrap()
 }
 
@@ -75,6 +129,7 @@ pub fn serve(mut command: Command) -> Logged {
 
 /// Lays out members, without starting them.
 pub fn plan(count: usize) -> Cluster {
+    await_permit();
     Cluster::plan(&Althing { binary: PROGRAM.into(), consensus: Default::default() }, count).unwrap()
 }
 
