@@ -4,6 +4,7 @@
 //! Development dependencies are not checked: they are in no shipped build.
 
 mod statics;
+mod waiting_tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
@@ -52,7 +53,7 @@ pub const SERVER: [&str; 6] = ["runtime", "stores", "frontends", "member", "reco
 /// Checks the workspace.
 ///
 /// # Errors
-/// Lists every forbidden import, and every static that simulated members would share.
+/// Lists every forbidden import, every static that simulated members would share, and every test that should be simulated.
 pub fn check() -> anyhow::Result<()> {
     let metadata =
         output(Command::new(cargo_program()).args(["metadata", "--no-deps", "--format-version=1"]))?;
@@ -64,6 +65,7 @@ pub fn check() -> anyhow::Result<()> {
         if SERVER.contains(&folder(importer)) && importer != "runtime/sim-hooks" {
             faults.extend(statics::check(&root().join("crates").join(importer).join("src"))?);
         }
+        faults.extend(waiting_tests::check(&root().join("crates").join(importer))?);
         if PURE.contains(&folder(importer))
             && !root().join("crates").join(importer).join("clippy.toml").is_file()
         {
