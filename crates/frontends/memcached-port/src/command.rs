@@ -49,6 +49,9 @@ pub(crate) trait Protocol: Default + Send {
         out: &mut Vec<u8>,
     ) -> Option<&'static [u8]>;
 
+    /// Whether the client expects a reply if its write succeeds. If not, it may close the connection without having given up.
+    fn asks_for_reply(format: &Self::Format) -> bool;
+
     /// Whether the server has refused a write whose client would not be told. Its later commands would then run without that write, so
     /// the connection is closed. By default every refusal is answered.
     fn hides_refusal(_format: &Self::Format, _reply: &Reply) -> bool {

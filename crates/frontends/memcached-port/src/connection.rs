@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
-use std::task::Poll;
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use budget::memory::{Buffer, admit_buffer};
@@ -15,6 +15,7 @@ use redis_machine::memcached::{Action, Operation, Reply, Status};
 use redis_store::rights_from;
 use service_kit::{LoginError, Users};
 use serving::access_log::Client;
+use serving::lifecycle::{WRITE_DROPPED, count_abandoned_writes};
 use serving::login::PortAuth;
 use serving::{HangupCheck, Peer, SpareBuffers};
 use sim_hooks::{knob, reached};
@@ -50,6 +51,8 @@ pub(crate) struct Connection<'c, P, S> {
     input_capacity: usize,
     spare: SpareBuffers,
     output: Vec<u8>,
+    /// A batch has waited for the log since the last read.
+    has_written: bool,
     hangup: HangupCheck,
 }
 
@@ -73,7 +76,8 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
             input,
             spare: SpareBuffers::default(),
             output: Vec::new(),
-            hangup: HangupCheck::new(backend.host.shutdown().lifecycle()),
+            has_written: false,
+            hangup: HangupCheck::new(backend.host.shutdown().lifecycle(), peer.abandonment.clone()),
         }
     }
 
@@ -109,8 +113,7 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
                     return Ok(());
                 }
             } else if self.hangup.left_during_pause(&mut self.stream, &mut self.input).await {
-                reached!("the rest of a pipeline is dropped after a pause");
-                return Ok(());
+                reached!("a client has left the rest of a pipeline during a pause");
             }
         }
     }
@@ -124,6 +127,9 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
             && self.protocol.decode(&mut self.input, needs_login, &mut commands)
         {}
         self.backend.share.spend(commands.len(), available - self.input.len());
+        if self.hangup.has_left() {
+            commands.iter_mut().for_each(drop_if_awaited::<P>);
+        }
         commands
     }
 
@@ -139,7 +145,11 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
                 Command::Close => return Ok(Flow::Close),
                 Command::Run(operation, format) => {
                     if replies.len() == 0 {
-                        match self.run_batch(rights.clone(), operations(&operation, &commands)).await {
+                        let awaited_writes = || awaited_writes::<P>((&operation, &format), &commands);
+                        match self
+                            .run_batch(rights.clone(), operations(&operation, &commands), awaited_writes)
+                            .await
+                        {
                             Ok(answered) => replies = answered.into_iter(),
                             Err(error) => return Ok(self.fail(&format, &error)),
                         }
@@ -188,19 +198,29 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
         Ok(Flow::Continue)
     }
 
-    /// As [`Backend::run`], unless the client leaves while there is no leader, in a long queue, or during a pause.
+    /// As [`Backend::run`], unless the client gives up on a write while there is no leader, in a long queue, or during a pause.
     async fn run_batch(
         &mut self,
         rights: Option<Rights>,
         operations: Vec<Operation>,
+        awaited_writes: impl FnOnce() -> usize,
     ) -> Result<Vec<Reply>, Unavailable> {
         let (backend, started) = (self.backend, Instant::now());
+        self.has_written |= !operations.iter().all(Operation::is_read);
+        let abandoned = async {
+            let (is_leaderless, is_congested) = (|| backend.is_leaderless(), || backend.is_congested());
+            self.hangup.abandoned(&mut self.stream, &mut self.input, is_leaderless, is_congested).await;
+            match awaited_writes() {
+                0 => std::future::pending().await,
+                count => count_abandoned_writes(count),
+            }
+        };
         let replies = tokio::select! {
             biased;
             replies = backend.run(rights, operations) => replies,
-            () = self.hangup.abandoned(&mut self.stream, &mut self.input, || backend.is_leaderless(), || backend.is_congested()) => {
+            () = abandoned => {
                 reached!("a client leaves while its request waits");
-                Err(Unavailable::of("no leader"))
+                Err(Unavailable::of(WRITE_DROPPED))
             }
         };
         backend.stats.requests.record(replies.as_ref().map_or(1, Vec::len) as u64, started.elapsed());
@@ -271,7 +291,16 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
         };
         tokio::select! {
             biased;
-            count = self.stream.read_buf(&mut self.input) => Ok(if count? == 0 { Flow::Close } else { Flow::Continue }),
+            count = self.stream.read_buf(&mut self.input) => {
+                let count = count?;
+                if std::mem::take(&mut self.has_written) {
+                    // The next read registers this task's waker.
+                    let cx = &mut Context::from_waker(Waker::noop());
+                    serving::read_arrived(&mut self.stream, &mut self.input, count, cx);
+                    self.input_capacity = self.input_capacity.max(self.input.capacity());
+                }
+                Ok(if count == 0 { Flow::Close } else { Flow::Continue })
+            }
             () = stopping => Ok(Flow::Close),
             () = poll_fn(|cx| self.spare.poll_due(cx, capacity)), if is_spare => {
                 self.input = BytesMut::from(&self.input[..]);
@@ -311,6 +340,38 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
         self.output.shrink_to(READ_BYTES);
         Ok(())
     }
+}
+
+/// Answers a write with an error in place of running it, if its client had asked for a reply.
+#[cold]
+fn drop_if_awaited<P: Protocol>(command: &mut Command<P::Format>) {
+    if let Command::Run(operation, format) = command
+        && is_write(operation)
+        && P::asks_for_reply(format)
+    {
+        let mut reply = Vec::new();
+        P::write_failure(format, WRITE_DROPPED, &mut reply);
+        *command = Command::Say(reply.into());
+        count_abandoned_writes(1);
+    }
+}
+
+/// How many of these commands are writes. 0 if one of those asks for no reply: it must run, and so must all before it.
+#[cold]
+fn awaited_writes<P: Protocol>(
+    first: (&Operation, &P::Format),
+    following: &VecDeque<Command<P::Format>>,
+) -> usize {
+    let following = following.iter().filter_map(|command| match command {
+        Command::Run(operation, format) => Some((operation, format)),
+        _ => None,
+    });
+    let mut writes = [first].into_iter().chain(following).filter(|(operation, _)| is_write(operation));
+    writes.try_fold(0, |count, (_, format)| P::asks_for_reply(format).then_some(count + 1)).unwrap_or(0)
+}
+
+fn is_write(operation: &Operation) -> bool {
+    !matches!(&operation.action, Action::Get(get) if get.touch.is_none() && get.create.is_none())
 }
 
 /// `first`, and the operations that follow it before the next `stats`.

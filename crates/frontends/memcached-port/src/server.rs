@@ -44,7 +44,7 @@ impl Memcached {
         let backend = &*self.0;
         let first_byte = async {
             // Until it has caught up, this member may not know that authentication is on. It waits before it reads, so that the stream
-            // drops the input of a client that leaves meanwhile.
+            // marks the input of a client that leaves meanwhile.
             let default = backend.host.keyspace(DEFAULT).map_err(io::Error::other)?;
             default.caught_up().await.map_err(io::Error::other)?;
             stream.read_u8().await

@@ -9,7 +9,8 @@ use budget::memory::{Buffer, refuse_buffer};
 use futures_util::future::join;
 use redis_machine::Request;
 use redis_store::{Answer, Mode, Receipt};
-use serving::{HangupCheck, Lifecycle, SpareBuffers, Stream};
+use serving::lifecycle::count_abandoned_writes;
+use serving::{HangupCheck, SpareBuffers, Stream};
 use sim_hooks::{planted, reached};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{timeout, timeout_at};
@@ -21,7 +22,7 @@ use crate::commands::download::Download;
 use crate::delivery::{deliver_merged, finish_merged, flush, read_mail, wake_blocked};
 use crate::oversized::{Oversized, too_large};
 use crate::parser::{Limits, Parser};
-use crate::pipeline::Pipeline;
+use crate::pipeline::{Pipeline, may_write};
 use crate::session::{Blocked, Session};
 use crate::{departure, dispatch, lookahead, moves};
 
@@ -62,12 +63,14 @@ pub(crate) struct Connection {
     sent: usize,
     needs_flush: bool,
     was_stalled: bool,
+    /// A batch has waited for the log since the last read.
+    has_written: bool,
     /// The client sends no more.
     has_ended: bool,
 }
 
 impl Connection {
-    pub(crate) fn new(stream: Box<dyn Stream>, session: Session, lifecycle: &Lifecycle) -> Connection {
+    pub(crate) fn new(stream: Box<dyn Stream>, session: Session, hangup: HangupCheck) -> Connection {
         Connection {
             stream,
             session,
@@ -75,13 +78,14 @@ impl Connection {
             oversized: None,
             input: Vec::new(),
             read_ahead: Vec::new(),
-            hangup: HangupCheck::new(lifecycle),
+            hangup,
             answered_at: None,
             held: Buffer::default(),
             spare: SpareBuffers::default(),
             sent: 0,
             needs_flush: false,
             was_stalled: false,
+            has_written: false,
             has_ended: false,
         }
     }
@@ -163,17 +167,19 @@ impl Connection {
         }
     }
 
-    /// Ends the connection if its client has left during a pause of this process. The stream checks that for new input, but not for
-    /// the commands that were read before.
+    /// Notes whether the client has left during a pause of this process. The stream checks that for new input, but not for the commands
+    /// that were read before. As in Redis, the commands behind a blocked one end with the connection.
     async fn check_after_pause(&mut self) -> Result<(), Gone> {
         let has_left = self.hangup.left_during_pause(&mut self.stream, &mut self.read_ahead).await;
         reached!("a Redis client with commands still to run has left during a pause", if has_left);
-        if has_left { Err(Gone) } else { Ok(()) }
+        self.session.has_left = has_left;
+        if has_left && self.session.blocked.is_some() { Err(Gone) } else { Ok(()) }
     }
 
     /// Runs the complete commands in the input, up to one that blocks.
     async fn run_commands(&mut self) -> Result<(), Gone> {
         let mut start = 0;
+        self.session.has_left = self.hangup.has_left();
         while self.session.blocked.is_none() && !self.session.is_closing {
             let limits = if matches!(self.session.login.grant, Grant::Nothing) {
                 Limits::Unauthenticated
@@ -251,6 +257,7 @@ impl Connection {
             flush(&mut self.session).await;
             return Ok(());
         }
+        self.has_written = true;
         let shard = self.session.pipeline.shard.unwrap_or(0);
         let Some(receipt) = self.run_plain(shard).await? else {
             return self.unless_abandoned(shard, None).await;
@@ -265,6 +272,7 @@ impl Connection {
 
     /// Proposes the pipeline once if its writes are plain, together with those of other connections if there are any.
     async fn run_plain(&mut self, shard: usize) -> Result<Option<Receipt>, Gone> {
+        let can_be_abandoned = self.can_be_abandoned();
         let session = &mut self.session;
         if session.pipeline.is_sealed {
             return Ok(None);
@@ -277,10 +285,11 @@ impl Connection {
             let run = pin!(session.hub.rounds.run_plain(link, &mut request, company_of(session)));
             tokio::select! {
                 biased;
-                receipt = run => receipt,
-                () = self.hangup.abandoned(&mut self.stream, &mut self.read_ahead, || link.leader().is_none(), || link.is_congested()) => return Err(Gone),
+                receipt = run => Some(receipt),
+                () = self.hangup.abandoned(&mut self.stream, &mut self.read_ahead, || link.leader().is_none(), || link.is_congested()), if can_be_abandoned => None,
             }
         };
+        let Some(receipt) = receipt else { return Err(self.abandon()) };
         if let Request::Batch(batch) = &mut request {
             session.pipeline.commands = std::mem::take(&mut batch.commands);
         }
@@ -289,6 +298,7 @@ impl Connection {
 
     /// Runs a pipeline of writes by itself, or what is left of it after the `answer` to a plain proposal.
     async fn unless_abandoned(&mut self, shard: usize, answer: Option<Answer<'_>>) -> Result<(), Gone> {
+        let can_be_abandoned = self.can_be_abandoned();
         let (shards, session) = (self.session.shards.clone(), &mut self.session);
         let is_leaderless = || shards.link(shard).leader().is_none();
         {
@@ -301,11 +311,28 @@ impl Connection {
             tokio::select! {
                 biased;
                 () = run => return Ok(()),
-                () = self.hangup.abandoned(&mut self.stream, &mut self.read_ahead, is_leaderless, || shards.link(shard).is_congested()) => {}
+                () = self.hangup.abandoned(&mut self.stream, &mut self.read_ahead, is_leaderless, || shards.link(shard).is_congested()), if can_be_abandoned => {}
             }
         }
         self.session.is_in_doubt = true;
-        Err(Gone)
+        Err(self.abandon())
+    }
+
+    /// Whether the client's close gives up on the pipeline. Once it is known to have left, a pipeline has only what must run.
+    fn can_be_abandoned(&self) -> bool {
+        !self.session.pipeline.has_muted_write() && !self.session.has_left
+    }
+
+    /// Counts the writes of a client that has given up. Without any in the pipeline, it has given up on the command in hand.
+    #[cold]
+    fn abandon(&self) -> Gone {
+        let steps = &self.session.pipeline.steps;
+        count_abandoned_writes(if steps.is_empty() {
+            1
+        } else {
+            steps.iter().filter(|step| may_write(step.spec)).count()
+        });
+        Gone
     }
 
     async fn dispatch(&mut self, start: usize, len: usize) -> Result<(), Gone> {
@@ -329,14 +356,15 @@ impl Connection {
         let shards = self.session.shards.clone();
         let client = self.session.client.clone();
         let shard = self.session.pipeline.shard.unwrap_or(0);
+        let can_be_abandoned = dispatch::can_be_abandoned(&self.session, command);
         let is_delayed = || shards.link(shard).leader().is_none() || client.profile().is_paused;
         tokio::select! {
             biased;
             () = Box::pin(dispatch::finish(&mut self.session, command, args)) => return Ok(()),
-            () = self.hangup.abandoned(&mut self.stream, &mut self.read_ahead, is_delayed, || shards.link(shard).is_congested()) => {}
+            () = self.hangup.abandoned(&mut self.stream, &mut self.read_ahead, is_delayed, || shards.link(shard).is_congested()), if can_be_abandoned => {}
         }
         self.session.is_in_doubt = true;
-        Err(Gone)
+        Err(self.abandon())
     }
 
     /// Returns whether they exceed this connection's share of the member's memory.
@@ -427,8 +455,10 @@ impl Connection {
         } else if std::mem::take(&mut self.was_stalled) {
             self.session.client.profile().unsent_bytes = 0;
         }
+        // Replies do not count: a client that reads a large one is not behind.
+        self.session.pushed_bytes = self.session.pushed_bytes.min(self.unsent());
         if self.session.client.poll_mail(cx).is_ready() {
-            let is_too_slow = self.unsent() > PUSH_BACKLOG_MAX && self.session.blocked.is_none();
+            let is_too_slow = self.session.pushed_bytes > PUSH_BACKLOG_MAX && self.session.blocked.is_none();
             return Poll::Ready(if is_too_slow { Err(Gone) } else { Ok(()) });
         }
         if self.input.len() >= INPUT_BYTES_MAX {
@@ -440,7 +470,11 @@ impl Connection {
             return Poll::Ready(Ok(()));
         }
         self.input.reserve(READ_BYTES);
-        self.has_ended = ready!(pin!(self.stream.read_buf(&mut self.input)).poll(cx)).map_err(|_| Gone)? == 0;
+        let count = ready!(pin!(self.stream.read_buf(&mut self.input)).poll(cx)).map_err(|_| Gone)?;
+        self.has_ended = count == 0;
+        if std::mem::take(&mut self.has_written) {
+            serving::read_arrived(&mut self.stream, &mut self.input, count, cx);
+        }
         Poll::Ready(Ok(()))
     }
 

@@ -5,10 +5,12 @@ use std::time::Instant;
 
 use redis_machine::args::is;
 use redis_machine::{Error, Output, Request, Result, Route, Spec, flag, table};
+use redis_store::Mode;
+use serving::lifecycle::{WRITE_DROPPED, count_abandoned_writes};
 
 use crate::batches::propose;
 use crate::delivery::{deliver_messages, fail, flush};
-use crate::pipeline::{Step, Transaction, is_subscription};
+use crate::pipeline::{Step, Transaction, is_subscription, may_write};
 use crate::session::{Blocked, ReadTracking, ReplyMode, Session, Watches};
 use crate::sharded::{self, CROSS_SLOT};
 use crate::statistics::redacted;
@@ -100,6 +102,9 @@ fn admit(session: &Session, spec: &'static Spec, args: &[&[u8]]) -> Result<Admit
     if !spec.accepts(args.len()) {
         return Err(Error::arity(spec.name));
     }
+    if session.has_left {
+        admit_after_leaving(session, spec)?;
+    }
     if session.sentinel.is_some() {
         sentinel::port::admit(spec)?;
     } else if session.hub.is_replaced() {
@@ -115,8 +120,10 @@ fn admit(session: &Session, spec: &'static Spec, args: &[&[u8]]) -> Result<Admit
             spec.name
         )));
     }
-    redis_store::admit_command_on(&session.hub.name, spec, args, || local_length(session, spec, args))
-        .map_err(|cause| Error::with_code("OOM", cause))?;
+    redis_store::admit_command_on(&session.hub.name, spec, args, |padded| {
+        unchecked_growth(session, spec, args, padded)
+    })
+    .map_err(|cause| Error::with_code("OOM", cause))?;
     if matches!(spec.name, "flushall" | "flushdb") {
         redis_store::note_flush(session.id(), &session.login.user());
     }
@@ -130,8 +137,16 @@ fn admit(session: &Session, spec: &'static Spec, args: &[&[u8]]) -> Result<Admit
     })
 }
 
-/// The length of the command's string in this member's replica.
+/// What padding a string to `padded` bytes adds, until the cluster's version lets the machine check that.
 #[cold]
+fn unchecked_growth(session: &Session, spec: &'static Spec, args: &[&[u8]], padded: usize) -> usize {
+    if session.hub.host.has(node::Feature::CheckedGrowth) {
+        return 0;
+    }
+    padded.saturating_sub(local_length(session, spec, args).unwrap_or(0))
+}
+
+/// The length of the command's string in this member's replica.
 fn local_length(session: &Session, spec: &'static Spec, args: &[&[u8]]) -> Option<usize> {
     let slot = if session.shards.is_cluster() { sharded::route(session, spec, args).ok()? } else { None };
     let shard = session.shards.link(shard_of(session, slot).unwrap_or(0)).local()?;
@@ -139,6 +154,27 @@ fn local_length(session: &Session, spec: &'static Spec, args: &[&[u8]]) -> Optio
     batch.commands.push(&[b"strlen", args[1]]);
     let outcome = shard.reader().lock().read(&batch, redis_store::unix_ms(), 0)?;
     str::from_utf8(&outcome.replies).ok()?.strip_prefix(':')?.trim_end().parse().ok()
+}
+
+/// Refuses a write whose client had asked for a reply. That client may since have written a newer value at another member.
+#[cold]
+fn admit_after_leaving(session: &Session, spec: &Spec) -> Result {
+    let writes = match &session.transaction {
+        Some(transaction) if spec.name == "exec" => transaction.specs.iter().any(|queued| may_write(queued)),
+        _ => spec.name != "exec" && may_write(spec),
+    };
+    if writes && !session.is_muted {
+        count_abandoned_writes(1);
+        return Err(Error::new(WRITE_DROPPED));
+    }
+    Ok(())
+}
+
+/// Whether the client's close gives up on `command` and the pipeline before it: they write, and each write asks for a reply.
+pub(crate) fn can_be_abandoned(session: &Session, command: Admitted) -> bool {
+    let writes = may_write(command.spec);
+    let has_muted_write = session.pipeline.has_muted_write() || (writes && session.is_muted);
+    (writes || session.pipeline.mode() == Mode::Log) && !has_muted_write && !session.has_left
 }
 
 fn is_in_subscriber_mode(session: &Session) -> bool {

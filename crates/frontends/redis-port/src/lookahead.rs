@@ -103,6 +103,7 @@ fn is_allowed(session: &Session) -> bool {
     session.pipeline.mode() == Mode::Log
         && session.reply_mode == ReplyMode::On
         && !session.is_muted
+        && !session.has_left
         && !session.tracking.is_on
         && !session.hub.is_replaced()
         && !session.shards.is_cluster()

@@ -39,6 +39,8 @@ pub(crate) struct Pipeline {
     pub(crate) has_subscriptions: bool,
     has_read_only_script: bool,
     needs_log: bool,
+    /// After `CLIENT REPLY OFF` or `SKIP`.
+    has_muted_write: bool,
     /// Whether anything is read that a write could have changed, as opposed to `PING`.
     needs_barrier: bool,
     /// How the next command is handled depends on the outcome, so only `lookahead` may add any.
@@ -74,6 +76,7 @@ impl Pipeline {
         self.has_read_only_script |= is_read_only_script;
         self.has_subscriptions = is_subscription(step.spec);
         self.needs_log |= step.spec.route() != Route::Read && !is_read_only_script;
+        self.has_muted_write |= step.is_muted && may_write(step.spec);
         self.needs_barrier |= step.spec.group != "connection";
         self.is_sealed |= step.spec.has(flag::BLOCKING | flag::ADMIN) || step.spec.name == "watch";
         self.repeat_step(step);
@@ -106,6 +109,11 @@ impl Pipeline {
         }
     }
 
+    /// Whether it must run even if its client has closed the connection: that client cannot give up on a reply that it did not ask for.
+    pub(crate) fn has_muted_write(&self) -> bool {
+        self.has_muted_write
+    }
+
     pub(crate) fn mode(&self) -> Mode {
         match (self.needs_log, self.needs_barrier) {
             (true, _) => Mode::Log,
@@ -125,6 +133,18 @@ impl Pipeline {
         steps.clear();
         *self = Pipeline { commands, steps, ..Pipeline::default() };
     }
+}
+
+/// Whether a command can change anything but its own connection. `EXEC` can, by what is queued.
+pub(crate) fn may_write(spec: &Spec) -> bool {
+    if spec.has(flag::ADMIN) {
+        return !spec.name.ends_with("|get") && !spec.name.ends_with("|list");
+    }
+    // Scripts and `PUBLISH` go through the log without being flagged as writes.
+    let is_harmless = || {
+        spec.has(flag::READ) || is_subscription(spec) || matches!(spec.group, "connection" | "transactions")
+    };
+    spec.has(flag::WRITE) || spec.name == "exec" || (spec.route() == Route::Log && !is_harmless())
 }
 
 fn is_read_only_script(spec: &Spec) -> bool {

@@ -282,9 +282,10 @@ impl Server {
         };
         let refusal = match hub.map(|hub| (hub.connect(peer.address), hub)) {
             Some((Some(client), hub)) => {
+                let hangup = serving::HangupCheck::new(self.shutdown.lifecycle(), peer.abandonment.clone());
                 let mut session = Session::new(hub, client, peer);
                 session.sentinel = self.is_sentinel.then(Box::default);
-                return Connection::new(stream, session, self.shutdown.lifecycle()).serve().await;
+                return Connection::new(stream, session, hangup).serve().await;
             }
             Some((None, _)) => {
                 serving::refusals::note(redis_store::MODEL, "the limit maxclients", ErrorKind::Connection);

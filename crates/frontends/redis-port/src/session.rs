@@ -122,6 +122,8 @@ pub(crate) struct Session {
     pub(crate) out: Output,
     /// Replies that come before `out`.
     pub(crate) chunks: Chunks,
+    /// At most so many of the unsent bytes are pushes, which the client has not asked for one by one.
+    pub(crate) pushed_bytes: usize,
     pub(crate) db: u8,
     pub(crate) pipeline: Pipeline,
     /// One for each of the last steps of a sealed pipeline.
@@ -152,6 +154,8 @@ pub(crate) struct Session {
     pub(crate) is_closing: bool,
     /// A batch's outcome is unknown, or a watched key has moved, so the machine may remember more of this client than the fields above say.
     pub(crate) is_in_doubt: bool,
+    /// The client has left during a pause of this member, so its writes run only if they are muted.
+    pub(crate) has_left: bool,
 }
 
 impl Session {
@@ -172,6 +176,7 @@ impl Session {
             login,
             out: Output::new(false),
             chunks: Chunks::default(),
+            pushed_bytes: 0,
             db: 0,
             pipeline: Pipeline::default(),
             taken_ahead: Vec::new(),
@@ -191,6 +196,7 @@ impl Session {
             last_command: ("NULL", 0),
             is_closing: false,
             is_in_doubt: false,
+            has_left: false,
         }
     }
 

@@ -19,6 +19,7 @@ mod metrics;
 mod packet_writes;
 mod ports;
 mod service;
+mod word_only;
 mod words;
 
 pub use api::{API_PATH, Api, IMPORT_PART_BYTES_MAX, Summary, WORK};

@@ -25,6 +25,7 @@ use crate::client::{Client, HANDSHAKE_TIMEOUT};
 use crate::metrics;
 use crate::packet_writes::PacketWrites;
 use crate::service::Service;
+use crate::word_only::word_only;
 use crate::words::Word;
 
 /// How long a new connection waits for the keyspace to be created or loaded.
@@ -71,8 +72,9 @@ impl Ports {
     pub fn new(host: Host, keyspaces: Keyspaces, forwarder: Forwarder, acceptor: Acceptor) -> Arc<Ports> {
         let ports = Arc::new(Ports { host, keyspaces, forwarder, acceptor, services: Mutex::default() });
         let serving = ports.clone();
-        ports.forwarder.serve(PROTOCOL, move |Incoming { stream, keyspace, origin, shutdown }| {
-            let stream = shutdown.lifecycle().guard(Box::new(stream));
+        ports.forwarder.serve(PROTOCOL, move |Incoming { stream, keyspace, mut origin, shutdown }| {
+            let stream = shutdown.lifecycle().guard_marking(Box::new(stream), &mut origin.peer.abandonment);
+            let stream = word_only(stream, origin.peer.abandonment.clone());
             let server = Server { service: serving.service(&keyspace), shutdown, subject: origin.subject };
             server.serve(stream, origin.peer)
         });
@@ -194,7 +196,7 @@ impl Server {
         let admitted =
             service.admission.admit(peer.address.ip(), service.store.settings().address_connections_max);
         match admitted {
-            Ok(_permit) => serve_paced(stream, input, &service, peer, self.subject).await,
+            Ok(_permit) => Client::new(stream, input, &service, peer, self.subject).serve().await,
             Err(reason) => {
                 service.counters.rejected.add(1);
                 tracing::warn!(client = %peer.address, "refused a ZooKeeper client: {reason}");
@@ -205,6 +207,7 @@ impl Server {
 
 impl PortHandler {
     async fn serve_or_relay(self, mut stream: Box<dyn Stream>, peer: Peer) {
+        stream = word_only(stream, peer.abandonment.clone());
         if peer.is_secure {
             stream = Box::new(PacketWrites::new(stream));
         }
@@ -228,26 +231,6 @@ impl Handler for PortHandler {
 
     fn serve(self, stream: Box<dyn Stream>, peer: Peer) -> Pending<'static, ()> {
         Box::pin(self.serve_or_relay(stream, peer))
-    }
-}
-
-/// Under overload it refuses new sessions, as ZooKeeper's connection throttle does. A client that returns to its session is never refused.
-async fn serve_paced(
-    stream: &mut dyn Stream,
-    mut input: BytesMut,
-    service: &Service,
-    peer: Peer,
-    subject: Option<String>,
-) {
-    let is_exempt = service.pacer.is_pacing()
-        && peek_handshake(stream, &mut input).await.is_some_and(|request| request.session != 0);
-    let Ok(turn) = (if is_exempt { Ok(None) } else { service.pacer.admit().await.map(Some) }) else {
-        service.counters.rejected.add(1);
-        return tracing::debug!(client = %peer.address, "refused a ZooKeeper client: too many requests");
-    };
-    let has_given_up = Client::new(stream, input, service, peer, subject).serve().await;
-    if let Some(turn) = turn.filter(|_| !has_given_up) {
-        turn.answer(());
     }
 }
 

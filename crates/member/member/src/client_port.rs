@@ -28,9 +28,9 @@ pub fn start(
         context.client_port.get_or_init(|| ClientPort::new(context.config.api.port.clone(), routes, api));
     for protocol in [keyspace_protocol, API_PROTOCOL] {
         let port = port.clone();
-        context.forwarder.serve(protocol, move |Incoming { stream, keyspace, origin, shutdown }| {
+        context.forwarder.serve(protocol, move |Incoming { stream, keyspace, mut origin, shutdown }| {
             let keyspace = (protocol != API_PROTOCOL).then_some(keyspace.as_str());
-            let stream = shutdown.lifecycle().guard(Box::new(stream));
+            let stream = shutdown.lifecycle().guard_marking(Box::new(stream), &mut origin.peer.abandonment);
             port.serve_forwarded(stream, origin.peer, keyspace, shutdown)
         });
     }

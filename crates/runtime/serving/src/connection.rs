@@ -13,8 +13,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::counted_io::{Counting, Traffic};
 use crate::hooked_io::HookedIo;
-use crate::lifecycle::Shutdown;
-use crate::lifecycle::{AcceptQueue, ClientSocket};
+use crate::lifecycle::{Abandonment, AcceptQueue, ClientSocket, Shutdown};
 use crate::listener::{Accepted, Listener, Stream};
 use crate::login::PortPolicy;
 use crate::routes::Pending;
@@ -33,12 +32,20 @@ pub struct Peer {
     pub common_name: Option<Arc<str>>,
     /// The rules of the port that it connected to.
     pub policy: PortPolicy,
+    /// Whether it has left during a pause of this member.
+    pub abandonment: Abandonment,
 }
 
 impl Peer {
     /// A client of the client port, without TLS.
     pub fn plaintext(address: SocketAddr) -> Peer {
-        Peer { address, is_secure: false, common_name: None, policy: PortPolicy::default() }
+        Peer {
+            address,
+            is_secure: false,
+            common_name: None,
+            policy: PortPolicy::default(),
+            abandonment: Abandonment::default(),
+        }
     }
 }
 
@@ -54,7 +61,8 @@ pub trait Handler: Clone + Send + 'static {
 
     /// Serves one connection, on a task of its own, until the client leaves or the server stops.
     ///
-    /// At a stop it must read no more, deliver the replies that it owes, and only then return. See [`lifecycle`](crate::lifecycle).
+    /// At a stop it must read no more, deliver the replies that it owes, and only then return. Before each write it must look at
+    /// [`Peer::abandonment`]. See [`lifecycle`](crate::lifecycle).
     fn serve(self, stream: Box<dyn Stream>, peer: Peer) -> Pending<'static, ()>;
 }
 
@@ -170,14 +178,19 @@ impl Acceptor {
                 _ => return tracing::debug!(%address, "a client sent nothing"),
             }
         }
+        let abandonment = Abandonment::shared();
         let mut socket = match stream.into_stream() {
-            Ok(stream) => ClientSocket::new(stream, self.shutdown.lifecycle().clone(), is_stale),
+            Ok(stream) => {
+                ClientSocket::new(stream, self.shutdown.lifecycle().clone(), is_stale, abandonment.clone())
+            }
             Err(error) => return tracing::debug!(%address, %error, "a client connection was closed at once"),
         };
         let closer = socket.closer();
         let stream = HookedIo::new(socket, Counting::new(self.traffic, permit));
         let Some(tls) = tls else {
-            handler.start(Box::new(stream), Peer { policy, ..Peer::plaintext(address) }, None).await;
+            handler
+                .start(Box::new(stream), Peer { policy, abandonment, ..Peer::plaintext(address) }, None)
+                .await;
             return closer.await;
         };
         let handshake = timeout(self.handshake_timeout, TlsAcceptor::from(tls).accept(stream)).await;
@@ -191,7 +204,7 @@ impl Acceptor {
                     .filter(|_| names_user)
                     .and_then(|it| tls::common_name(it))
                     .map(Arc::from);
-                let peer = Peer { address, is_secure: true, common_name, policy };
+                let peer = Peer { address, is_secure: true, common_name, policy, abandonment };
                 handler.start(Box::new(stream), peer, certificate).await;
                 closer.await;
             }

@@ -31,7 +31,7 @@ const AUTH_REQUIRED: u8 = 4;
 /// Of the port's policy, only `auth` is sent: the member that the client connected to applies the rest.
 impl Wire for Origin {
     fn encode(&self, out: &mut Vec<u8>) {
-        let Peer { address, is_secure, common_name, policy } = &self.peer;
+        let Peer { address, is_secure, common_name, policy, .. } = &self.peer;
         address.to_string().encode(out);
         let auth = match policy.auth {
             PortAuth::Cluster => 0,
@@ -57,6 +57,7 @@ impl Wire for Origin {
             address: address.map_err(|_| WireError::Tag { what: "client address", tag: 0 })?,
             is_secure: flags & 1 == 1,
             common_name: Option::<String>::decode(input)?.map(Into::into),
+            abandonment: serving::Abandonment::default(),
         };
         Ok(Origin { peer, subject: Option::decode(input)? })
     }

@@ -32,7 +32,9 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
         .with_ports(&["redis", "memcached", "zookeeper", no_quorum::PORT])?
         .started()?;
     cluster.admin().run("keyspace create system")?;
-    let outcome = bulk_load(&cluster).and_then(|()| freezes(&cluster));
+    let outcome = bulk_load(&cluster)
+        .and_then(|()| freezes(&cluster))
+        .and_then(|()| closed_without_giving_up(&cluster));
     cluster.explain(outcome)?;
     let outcome = rolling_restart(&mut cluster).and_then(|()| no_quorum::run(&mut cluster));
     cluster.explain(outcome)
@@ -89,6 +91,43 @@ fn freezes(cluster: &Cluster) -> anyhow::Result<()> {
     println!(
         "no port runs an abandoned write after a freeze, on an open connection or from the accept queue"
     );
+    Ok(())
+}
+
+/// Each client closes its sending side at a frozen member. Only the write that asks for a reply may be dropped.
+fn closed_without_giving_up(cluster: &Cluster) -> anyhow::Result<()> {
+    let send = |port: &str, request: &str| {
+        let mut stream = http::connect(cluster.nodes[0].address(port))?;
+        stream.write_all(request.as_bytes())?;
+        stream.shutdown(Shutdown::Write)?;
+        anyhow::Ok(stream)
+    };
+    let exchanges = [
+        ("memcached", "set unasked 0 0 3 noreply\r\nran\r\nget unasked\r\n", "VALUE unasked 0 3\r\nran"),
+        ("memcached", "set asked 0 0 3\r\nran\r\n", "SERVER_ERROR the write was dropped"),
+        ("memcached", "version\r\n", "VERSION"),
+        (
+            "redis",
+            "CLIENT REPLY OFF\r\nINCR unasked\r\nCLIENT REPLY ON\r\nGET unasked\r\n",
+            "+OK\r\n$1\r\n1\r\n",
+        ),
+        ("redis", "INCR asked\r\n", "-ERR the write was dropped"),
+        ("redis", "PING\r\n", "+PONG"),
+        ("zookeeper", "ruok\n", "imok"),
+        ("default", "GET /version HTTP/1.1\r\nhost: localhost\r\n\r\n", "HTTP/1.1 200"),
+    ];
+
+    cluster.signal(0, Signal::STOP)?;
+    sleep(FREEZE / 5);
+    let streams = exchanges.map(|(port, request, _)| send(port, request));
+    sleep(FREEZE);
+    cluster.signal(0, Signal::CONT)?;
+
+    for (stream, (_, request, expected)) in streams.into_iter().zip(exchanges) {
+        let reply = std::io::read_to_string(stream?)?;
+        ensure!(reply.starts_with(expected), "after a freeze, {request:?} is answered with {reply:?}");
+    }
+    println!("probes are answered after a freeze, and writes that ask for no reply run");
     Ok(())
 }
 

@@ -27,6 +27,7 @@ pub(crate) fn page(context: &ServerContext) -> String {
     peers(&mut text, context);
     rpcs(&mut text, &context.metrics);
     context.config.collectors.write_metrics(&mut text);
+    serving::lifecycle::write_metrics(&mut text);
     serving::process::write_metrics(&mut text);
     text.finish()
 }
@@ -114,7 +115,7 @@ fn admission(text: &mut Text, context: &ServerContext) {
     text.gauge("althing_writes_waiting", "Client writes in the admission queue.", limiter.waiting());
     text.counter(
         "althing_writes_refused_total",
-        "Writes refused because the queue was full.",
+        "Writes refused because the queue was full, or their deadline passed in it.",
         limiter.refused.get(),
     );
     if quotas.is_empty() {

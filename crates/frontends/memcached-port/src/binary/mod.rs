@@ -72,6 +72,10 @@ impl Protocol for Binary {
         true
     }
 
+    fn asks_for_reply(format: &Format) -> bool {
+        !format.is_quiet
+    }
+
     fn write_reply(format: &Format, key: &[u8], reply: &Reply, out: &mut Vec<u8>) -> Option<&'static [u8]> {
         format.write_reply(key, reply, out)
     }

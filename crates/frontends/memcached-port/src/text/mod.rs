@@ -81,6 +81,10 @@ impl Protocol for Text {
         line(out, if is_accepted { "STORED" } else { "CLIENT_ERROR authentication failure" });
     }
 
+    fn asks_for_reply(format: &Format) -> bool {
+        !format.is_quiet()
+    }
+
     fn hides_refusal(format: &Format, reply: &Reply) -> bool {
         *format == Format::Silent && reply.status == redis_machine::memcached::Status::OutOfMemory
     }

@@ -71,6 +71,13 @@ pub(super) fn write(
     None
 }
 
+impl Format {
+    /// `noreply`, or the flag `q` of a meta command.
+    pub(super) fn is_quiet(&self) -> bool {
+        matches!(self, Format::Silent) || matches!(self, Format::Meta(meta) if meta.has(b'q'))
+    }
+}
+
 impl Meta {
     /// Returns whether the item's value follows.
     fn write(&self, status: Status, item: &Item, out: &mut Vec<u8>) -> bool {

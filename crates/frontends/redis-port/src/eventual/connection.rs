@@ -63,12 +63,10 @@ pub(super) async fn refuse(mut stream: Box<dyn Stream>, reason: &str) {
 
 impl Connection {
     async fn converse(&mut self, shutdown: &Shutdown) -> io::Result<()> {
-        let mut hangup = HangupCheck::new(shutdown.lifecycle());
+        let mut hangup = HangupCheck::new(shutdown.lifecycle(), self.session.peer.abandonment.clone());
         while !self.session.is_closing && !shutdown.is_requested() {
-            if self.start < self.input.len()
-                && hangup.left_during_pause(&mut self.reader, &mut self.input).await
-            {
-                return Err(io::ErrorKind::ConnectionAborted.into());
+            if self.start < self.input.len() {
+                self.session.has_left = hangup.left_during_pause(&mut self.reader, &mut self.input).await;
             }
             let started = Instant::now();
             if self.run_next().await {

@@ -8,12 +8,14 @@ use redis_machine::args::{database_index, is};
 use redis_machine::{Error, Output, Result, Spec, table};
 use service_kit::Users;
 use serving::Peer;
+use serving::lifecycle::{WRITE_DROPPED, count_abandoned_writes};
 
 use super::{collections, keys, refusal, strings};
 use crate::access::{Grant, Login};
 use crate::commands::catalog;
 use crate::greeting::{self, Hello, label};
 use crate::parser::Limits;
+use crate::pipeline::may_write;
 
 /// What the connections of a port share.
 pub(super) struct Context {
@@ -29,19 +31,30 @@ const VERSION: &str = "7.0.15";
 pub(super) struct Session {
     context: Arc<Context>,
     id: u64,
-    peer: Peer,
+    pub(super) peer: Peer,
     login: Login,
     name: String,
     /// `MULTI` is accepted, and the transaction then fails: after a refused `MULTI`, pipelined commands would run one by one.
     is_in_transaction: bool,
     /// Nothing more is run, and the connection is closed once the replies are sent.
     pub(super) is_closing: bool,
+    /// The client has left during a pause of this member. Every write asks for a reply here, so none is run.
+    pub(super) has_left: bool,
 }
 
 impl Session {
     pub(super) fn new(context: Arc<Context>, id: u64, peer: Peer) -> Session {
         let login = Login::among(&context.users, context.user_table.clone(), &context.keyspace, peer.clone());
-        Session { context, id, peer, login, name: String::new(), is_in_transaction: false, is_closing: false }
+        Session {
+            context,
+            id,
+            peer,
+            login,
+            name: String::new(),
+            is_in_transaction: false,
+            is_closing: false,
+            has_left: false,
+        }
     }
 
     pub(super) fn is_logged_in(&self) -> bool {
@@ -75,6 +88,10 @@ impl Session {
                 "exec" => Err(Error::with_code("EXECABORT", refusal::NO_TRANSACTIONS)),
                 _ => Err(Error::new(refusal::NO_TRANSACTIONS)),
             };
+        }
+        if self.has_left && may_write(spec) {
+            count_abandoned_writes(1);
+            return Err(Error::new(WRITE_DROPPED));
         }
         // Also if the keyspace is not ready, because it may be for the next command.
         self.is_in_transaction = spec.name == "multi" && self.is_logged_in();

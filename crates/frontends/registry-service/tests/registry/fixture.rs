@@ -71,6 +71,7 @@ impl Api {
             is_secure: false,
             common_name: None,
             policy: Default::default(),
+            abandonment: Default::default(),
         });
         if let Some(authorization) = &self.authorization {
             request = request.header("authorization", authorization);

@@ -9,6 +9,7 @@ mod cors;
 mod cross_site;
 mod error;
 mod guarded_io;
+mod half_close;
 mod handshake;
 pub mod json;
 mod merging_io;

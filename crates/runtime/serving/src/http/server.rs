@@ -15,13 +15,14 @@ use sim_hooks::planted;
 
 use super::authority_io::AuthorityRepair;
 use super::backlog::{Backlog, RequestBody};
-use super::body::{Body, ResponseBody, from_network};
+use super::body::{Body, ResponseBody, from_network, full_body};
 use super::guarded_io::ConnectionGuard;
+use super::half_close::{Exchange, is_read, is_runtime_behind};
 use super::merging_io::{FRAME_CHARGE_BYTES, FrameMerging};
 use crate::coalescing_io::CoalescingIo;
 use crate::connection::Peer;
 use crate::hooked_io::HookedIo;
-use crate::lifecycle::Shutdown;
+use crate::lifecycle::{Shutdown, WRITE_DROPPED, count_abandoned_writes};
 use crate::listener::Stream;
 use crate::routes::Pending;
 
@@ -90,22 +91,32 @@ pub fn serve(
 
 async fn serve_connection(
     stream: Box<dyn Stream>,
-    peer: Peer,
+    mut peer: Peer,
     settings: Settings,
     shutdown: Shutdown,
     respond: Responder,
 ) {
     let backlog = Backlog::default();
+    // Handlers never see a marked write, so the peer of each request needs no copy of the mark.
+    let abandonment = std::mem::take(&mut peer.abandonment);
+    let exchange = Exchange::default();
     let stream =
         HookedIo::new(stream, ConnectionGuard::new(settings.handshake_timeout, settings.ping_interval_min));
     let stream = HookedIo::new(stream, AuthorityRepair::new());
     let stream = HookedIo::new(stream, FrameMerging::new(backlog.clone()));
-    let io = TokioIo::new(CoalescingIo::new(stream));
+    let io = TokioIo::new(CoalescingIo::new(HookedIo::new(stream, exchange.hooks())));
     let builder = builder(&settings);
     let service = service_fn(|mut request: Request<Incoming>| {
         request.extensions_mut().insert(peer.clone());
         let is_http1 = request.version() < Version::HTTP_2;
-        let response = respond(request.map(|body| backlog.track(body)));
+        let exchange = is_http1.then(|| exchange.begin());
+        let is_marked = abandonment.is_marked();
+        let is_write = (is_http1 || is_marked) && !is_read(&request);
+        let response: Pending<'static, _> = if is_marked && is_write {
+            Box::pin(std::future::ready(dropped(is_write)))
+        } else {
+            respond(request.map(|body| backlog.track(body)))
+        };
         let was_paused = shutdown.lifecycle().has_noticed_pause();
         planted!(CancelledStreamRuns => let was_paused = false);
         async move {
@@ -113,9 +124,12 @@ async fn serve_connection(
                 // Its cancellation may have arrived together with it. hyper looks for that only while the response is pending.
                 tokio::task::yield_now().await;
             }
-            let mut response = response.await;
-            if is_http1 && response.status() == StatusCode::PAYLOAD_TOO_LARGE {
-                // The rest of the body may not be read, so the client must not send its next request behind it.
+            let is_given_up = !is_marked
+                && exchange.as_ref().is_some_and(Exchange::is_half_closed)
+                && Box::pin(is_runtime_behind()).await;
+            let mut response = if is_given_up { dropped(is_write) } else { response.await };
+            // After a body that is too large, the rest may not be read, so the client must not send its next request behind it.
+            if exchange.is_some_and(|it| it.end() || response.status() == StatusCode::PAYLOAD_TOO_LARGE) {
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
             Ok::<_, Infallible>(response)
@@ -133,6 +147,20 @@ async fn serve_connection(
     if let Err(error) = result {
         report(peer.address, &*error);
     }
+}
+
+/// The response to a request that is not run, because its client has left.
+#[cold]
+fn dropped(is_write: bool) -> Response<ResponseBody> {
+    count_abandoned_writes(is_write.into());
+    let cause = if is_write {
+        WRITE_DROPPED
+    } else {
+        "this member is too busy for a client that has closed the connection"
+    };
+    let mut response = Response::new(ResponseBody::Boxed(full_body(format!("{cause}\n"))));
+    *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+    response
 }
 
 /// A [`Handler::refusal`](crate::Handler::refusal) in HTTP/1.

@@ -8,8 +8,8 @@ use futures_util::FutureExt;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
 
-use super::Lifecycle;
 use super::socket::HOLD;
+use super::{Abandonment, Lifecycle};
 
 /// Most requests have ended before the first look at their socket.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -35,17 +35,26 @@ pub struct HangupCheck {
     lifecycle: Lifecycle,
     /// The pauses that [`left_during_pause`](HangupCheck::left_during_pause) has dealt with.
     pauses: u64,
+    abandonment: Abandonment,
+    /// The end of the stream was found after a pause, behind requests that had been read before it.
+    has_ended: bool,
 }
 
 impl HangupCheck {
-    /// For a new connection.
-    pub fn new(lifecycle: &Lifecycle) -> HangupCheck {
-        let pauses = lifecycle.member.pauses.count();
-        HangupCheck { shared_timer: None, set_at: None, lifecycle: lifecycle.clone(), pauses }
+    /// For a new connection, with the mark of its socket.
+    pub fn new(lifecycle: &Lifecycle, abandonment: Abandonment) -> HangupCheck {
+        let (pauses, lifecycle) = (lifecycle.member.pauses.count(), lifecycle.clone());
+        HangupCheck { shared_timer: None, set_at: None, lifecycle, pauses, abandonment, has_ended: false }
     }
 
-    /// Whether the client has left during a pause that has just ended. The stream checks that for the input that it returns; call this
-    /// before running the rest of a pipeline, which was read earlier. Without a pause, it only reads the clock.
+    /// Whether the client is known to have left during a pause. From then on, a write that asks for a reply must be dropped.
+    #[inline]
+    pub fn has_left(&self) -> bool {
+        self.has_ended || self.abandonment.is_marked()
+    }
+
+    /// As [`has_left`](HangupCheck::has_left), after a look at the stream if a pause has just ended. The stream checks the input that it
+    /// returns; call this before running the rest of a pipeline, which was read earlier. Without a pause, it only reads the clock.
     ///
     /// What arrives meanwhile is added to `input`.
     pub async fn left_during_pause(
@@ -55,7 +64,7 @@ impl HangupCheck {
     ) -> bool {
         let pauses = self.lifecycle.member.pauses.count_now();
         if std::mem::replace(&mut self.pauses, pauses) == pauses || !self.lifecycle.has_noticed_pause() {
-            return false;
+            return self.has_left();
         }
         let has_ended = async {
             while input.as_ref().len() < READ_AHEAD_BYTES {
@@ -65,12 +74,14 @@ impl HangupCheck {
             }
             false
         };
-        Box::pin(timeout(HOLD, has_ended)).await.unwrap_or(false)
+        self.has_ended |= Box::pin(timeout(HOLD, has_ended)).await.unwrap_or(false);
+        self.has_left()
     }
 
     /// Returns once the client sends no more, while `is_leaderless` or just after a pause. The caller then drops the request, which would
     /// otherwise run after whatever the client has since done elsewhere. At a healthy member it runs: a client may close its side without waiting.
     /// While `is_congested`, it also returns for a client that has first waited, and then closed its side.
+    /// Call it only for writes that ask for a reply: the client of any other write closes without giving up.
     ///
     /// What arrives meanwhile is added to `input`. Cancel safe.
     pub async fn abandoned(
@@ -90,7 +101,7 @@ impl HangupCheck {
                     Some(_) => {}
                 }
             }
-            let is_delayed = || is_leaderless() || self.lifecycle.was_just_paused();
+            let is_delayed = || is_leaderless() || self.lifecycle.was_just_paused() || self.has_left();
             while is_delayed() && input.as_ref().len() < READ_AHEAD_BYTES {
                 if !matches!(stream.read_buf(input).await, Ok(1..)) && is_delayed() {
                     return;
@@ -125,7 +136,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_long_queue_drops_a_request_only_if_its_client_has_waited_before_it_closed() {
-        let mut check = HangupCheck::new(&Tasks::default().lifecycle());
+        let mut check = HangupCheck::new(&Tasks::default().lifecycle(), Abandonment::default());
         for (open_checks, is_dropped) in [(0, false), (SILENT_CHECKS_MIN, true)] {
             let (mut stream, client) = tokio::io::duplex(1);
             let mut input = Vec::new();
@@ -149,7 +160,7 @@ mod tests {
     #[tokio::test]
     async fn a_closed_stream_abandons_its_request_only_without_a_leader() {
         let (mut stream, mut input) = (&b"next"[..], Vec::new());
-        let mut check = HangupCheck::new(&Tasks::default().lifecycle());
+        let mut check = HangupCheck::new(&Tasks::default().lifecycle(), Abandonment::default());
         let led = tokio::time::timeout(
             3 * CHECK_INTERVAL,
             check.abandoned(&mut stream, &mut input, || false, || false),
@@ -162,7 +173,7 @@ mod tests {
     #[tokio::test]
     async fn a_closed_stream_abandons_its_requests_after_a_pause() {
         let lifecycle = Tasks::default().lifecycle();
-        let mut check = HangupCheck::new(&lifecycle);
+        let mut check = HangupCheck::new(&lifecycle, Abandonment::default());
         let mut input = Vec::new();
         assert!(!check.left_during_pause(&mut tokio::io::empty(), &mut input).await);
 
@@ -170,6 +181,9 @@ mod tests {
         assert!(check.left_during_pause(&mut tokio::io::empty(), &mut input).await);
         check.abandoned(&mut tokio::io::empty(), &mut input, || false, || false).await;
 
+        assert!(check.has_left());
+
+        let mut check = HangupCheck::new(&lifecycle, Abandonment::default());
         lifecycle.pretend_pause();
         let (mut open, _client) = tokio::io::duplex(1);
         assert!(!check.left_during_pause(&mut open, &mut input).await);
@@ -180,7 +194,10 @@ mod tests {
         // A time in the future stays recent, however slowly the test runs.
         let (old, recent) = (Instant::now() - BUSY_GAP, Instant::now() + Duration::from_secs(1_000));
         for (set_at, is_kept) in [(None, false), (Some(old), false), (Some(recent), true)] {
-            let mut check = HangupCheck { set_at, ..HangupCheck::new(&Tasks::default().lifecycle()) };
+            let mut check = HangupCheck {
+                set_at,
+                ..HangupCheck::new(&Tasks::default().lifecycle(), Abandonment::default())
+            };
             assert!(pin!(check.next_check()).poll(&mut Context::from_waker(Waker::noop())).is_pending());
             assert_eq!(check.shared_timer.is_some(), is_kept);
             check.abandoned(&mut tokio::io::empty(), &mut Vec::<u8>::new(), || true, || false).await;

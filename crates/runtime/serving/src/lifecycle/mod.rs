@@ -3,16 +3,17 @@
 //! | the member | a port | by |
 //! |---|---|---|
 //! | is stopping | stops reading, withdraws its waits, delivers what was decided, and then closes | [`Shutdown`], within [`DRAIN_TIMEOUT`] |
-//! | was paused | runs nothing for a client that has left meanwhile | the stream that it is given, and [`HangupCheck`] |
+//! | was paused | runs no write whose client asked for a reply and has left meanwhile | [`Abandonment`], and [`HangupCheck`] |
 //! | is cut off | ends the waits that promise fresh state | [`Lifecycle::interrupted`] |
 //! | was replaced | ends all waits and subscriptions | [`Lifecycle::interrupted`] |
 //!
 //! Invariants:
 //!   NoLostReply      a stop closes a socket only after its port has dropped it, and not while the client still sends
-//!   NoAbandonedInput input that waited through a pause reaches a port only if its client is still connected
+//!   NoAbandonedInput input that waited through a pause is marked or dropped, unless its client is still connected
 //!
 //! Not here: how a member finds out that it is cut off or replaced (`member`), and how each protocol words an [`Interruption`].
 
+mod abandonment;
 mod hangup;
 mod pause;
 mod socket;
@@ -27,6 +28,7 @@ use std::time::Duration;
 use sim_hooks::{planted, reached};
 use tokio::sync::watch;
 
+pub use self::abandonment::{Abandonment, WRITE_DROPPED, count_abandoned_writes, write_metrics};
 pub use self::hangup::HangupCheck;
 use self::pause::PauseDetector;
 pub use self::socket::close;
@@ -123,8 +125,15 @@ impl Lifecycle {
     }
 
     /// Gives a connection that no [`Acceptor`](crate::Acceptor) has accepted, such as a tunnel, the same protection against pauses.
+    /// It replaces `abandonment` by the mark of the new stream.
+    pub fn guard_marking(&self, stream: Box<dyn Stream>, abandonment: &mut Abandonment) -> Box<dyn Stream> {
+        *abandonment = Abandonment::shared();
+        Box::new(ClientSocket::new(stream, self.clone(), false, abandonment.clone()))
+    }
+
+    /// The same for a proxy, which takes a client that has closed its side to be gone, as nginx does. Abandoned input is dropped.
     pub fn guard(&self, stream: Box<dyn Stream>) -> Box<dyn Stream> {
-        Box::new(ClientSocket::new(stream, self.clone(), false))
+        Box::new(ClientSocket::new(stream, self.clone(), false, Abandonment::default()))
     }
 
     /// Has the member notice its own pauses, from now until its tasks have ended. Must be called inside a tokio runtime.

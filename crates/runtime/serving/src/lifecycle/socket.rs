@@ -1,13 +1,13 @@
 //! The part of the life cycle that no port can leave out, because it lies below the stream that the port is given.
 //!
 //! ```text
-//!   Passing ──input that may have waited──▶ Holding ──the stream ends──▶ Abandoned: the input is dropped, and reads fail
+//!   Passing ──input that may have waited──▶ Holding ──the stream ends──▶ Marked: the port gets the input, and judges it
 //!      ▲                                       │ the client is still there
 //!      └────────────── Releasing ◀─────────────┘
 //! ```
 //!
 //! The end of a stream comes after its input, so the input is read ahead to find it. That also works on a tunnel, and for a client
-//! that left more input than the socket had room for.
+//! that left more input than the socket had room for. If no port looks at the mark, the input is dropped instead, and reads fail.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -24,8 +24,8 @@ use tokio::sync::oneshot;
 use tokio::task::coop::has_budget_remaining;
 use tokio::time::{Sleep, sleep, timeout};
 
-use super::Lifecycle;
 use super::pause::{GAP_MAX, PauseDetector};
+use super::{Abandonment, Lifecycle};
 use crate::listener::{Accepted, Socket, Stream};
 use crate::routes::Pending;
 
@@ -47,6 +47,7 @@ pub(crate) struct ClientSocket {
     lifecycle: Lifecycle,
     reader: Reader,
     input: Input,
+    abandonment: Abandonment,
     /// Takes the stream if it is dropped during a stop.
     closer: Option<oneshot::Sender<Box<dyn Stream>>>,
 }
@@ -59,7 +60,9 @@ enum Input {
     Passing,
     Holding(Box<Held>),
     Releasing(Box<Held>),
-    Abandoned,
+    /// The stream ends after these bytes.
+    Marked(Box<Held>),
+    Dropped,
 }
 
 struct Held {
@@ -87,7 +90,12 @@ pub(crate) struct AcceptQueue {
 
 impl ClientSocket {
     /// `is_stale` says that its first input may have waited already.
-    pub(crate) fn new(stream: Box<dyn Stream>, lifecycle: Lifecycle, is_stale: bool) -> ClientSocket {
+    pub(crate) fn new(
+        stream: Box<dyn Stream>,
+        lifecycle: Lifecycle,
+        is_stale: bool,
+        abandonment: Abandonment,
+    ) -> ClientSocket {
         let pauses = &lifecycle.member.pauses;
         // The reader deals with the pauses that are counted from now on, so the earlier ones are asked for afterwards.
         let reader = Reader::new(pauses);
@@ -100,7 +108,7 @@ impl ClientSocket {
         } else {
             Input::Passing
         };
-        ClientSocket { stream: Some(stream), reader, input, closer: None, lifecycle }
+        ClientSocket { stream: Some(stream), reader, input, abandonment, closer: None, lifecycle }
     }
 
     /// Returns what to run after the port's handler. It closes the socket in order if the port has dropped it during a stop (NoLostReply).
@@ -134,7 +142,7 @@ impl ClientSocket {
     #[cold]
     fn poll_after_pause(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         loop {
-            self.input = match std::mem::replace(&mut self.input, Input::Abandoned) {
+            self.input = match std::mem::replace(&mut self.input, Input::Dropped) {
                 Input::Unread { since } if since.elapsed() > GAP_MAX => Input::Holding(Held::new(&[])),
                 Input::Unread { .. } | Input::Passing => {
                     self.input = Input::Passing;
@@ -145,10 +153,11 @@ impl ClientSocket {
                         self.input = Input::Holding(held);
                         return Poll::Pending;
                     }
-                    Poll::Ready(true) => {
-                        reached!("the input of a client that left during a pause is dropped", if !held.bytes.is_empty());
-                        Input::Abandoned
+                    Poll::Ready(true) if self.abandonment.mark() => {
+                        reached!("the input of a client that left during a pause is marked", if !held.bytes.is_empty());
+                        Input::Marked(held)
                     }
+                    Poll::Ready(true) => Input::Dropped,
                     Poll::Ready(false) => Input::Releasing(held),
                 },
                 Input::Releasing(held) if held.bytes.is_empty() => Input::Passing,
@@ -159,13 +168,16 @@ impl ClientSocket {
                 }
                 Input::Releasing(mut held) => {
                     reached!("the input of a client that waited through a pause is run");
-                    let count = held.bytes.len().min(buf.remaining());
-                    buf.put_slice(&held.bytes[..count]);
-                    held.bytes.advance(count);
+                    held.release(buf);
                     self.input = Input::Releasing(held);
                     return Poll::Ready(Ok(()));
                 }
-                Input::Abandoned => {
+                Input::Marked(mut held) => {
+                    held.release(buf);
+                    self.input = Input::Marked(held);
+                    return Poll::Ready(Ok(()));
+                }
+                Input::Dropped => {
                     let why = "the client left while this process was paused";
                     return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, why)));
                 }
@@ -177,6 +189,12 @@ impl ClientSocket {
 impl Held {
     fn new(bytes: &[u8]) -> Box<Held> {
         Box::new(Held { bytes: bytes.into(), budget: Buffer::of(bytes.len()), until: Box::pin(sleep(HOLD)) })
+    }
+
+    fn release(&mut self, buf: &mut ReadBuf<'_>) {
+        let count = self.bytes.len().min(buf.remaining());
+        buf.put_slice(&self.bytes[..count]);
+        self.bytes.advance(count);
     }
 
     /// Reads ahead until the stream ends, or the client must be taken to be there.
