@@ -32,8 +32,20 @@ const SEEDS_PER_NARROW_SEED: u64 = 75;
 const COMPARED_SEEDS: &str = "4";
 
 /// What the simulator runs besides consensus. The classic forms of 2PC and 3PC are left out: they are there to fail.
-pub const ALGORITHMS: &[&str] =
-    &["2pc", "3pc", "swim", "pow", "redis", "zookeeper", "eventual", "locks", "saga", "balancer", "archive"];
+pub const ALGORITHMS: &[&str] = &[
+    "2pc",
+    "3pc",
+    "swim",
+    "pow",
+    "redis",
+    "zookeeper",
+    "eventual",
+    "locks",
+    "saga",
+    "balancer",
+    "archive",
+    "queue",
+];
 
 /// Attacks on proof of work, with enough seeds to tell the exact chance of a double spend from the whitepaper's.
 const ATTACKS: &[&str] = &[

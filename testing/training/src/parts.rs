@@ -69,6 +69,7 @@ const SIMULATIONS: [(&str, u32); 16] = [
     ("saga", 2),
     ("balancer", 2),
     ("archive", 2),
+    ("queue", 2),
 ];
 
 pub fn single(althing: &Althing, traffic: Traffic) -> anyhow::Result<()> {

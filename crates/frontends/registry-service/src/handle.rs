@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use http::StatusCode;
 use metrics::Counter;
 use registry_catalog::{Catalog, Key, Node, Status};
-use service_kit::{ApiError, Host, Outbound, Pacer};
+use service_kit::{ApiError, Host, Outbound};
 use serving::Shutdown;
 use sim_hooks::reached;
 use tokio::sync::watch;
@@ -39,7 +39,6 @@ pub struct Registry {
     pub(crate) shutdown: Shutdown,
     pub(crate) stats: Arc<Stats>,
     pub(crate) long_reads: budget::LongReads,
-    pub(crate) pacer: Pacer,
     /// The waits that must end if this process is cut off.
     pub(crate) fresh_waits: Counter,
     /// `None` until the rows have been loaded.
@@ -128,7 +127,6 @@ impl Registry {
             shutdown,
             stats: Arc::default(),
             long_reads: budget::LongReads::default(),
-            pacer: Pacer::default(),
             fresh_waits: Counter::default(),
             state: watch::Sender::new(None),
             watchers: Arc::default(),

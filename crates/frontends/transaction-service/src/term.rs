@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use service_kit::{ApiError, Feature, Host, Pacer, Store};
+use service_kit::{ApiError, Feature, Host, Store};
 use sim_hooks::planted;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -38,7 +38,6 @@ pub struct Term {
     pub writer: RecordWriter,
     pub participants: Participants,
     pub outbox: Outbox,
-    pub pacer: Pacer,
     pub metrics: Arc<Metrics>,
     /// Notified when one of its tasks has panicked, or a request has broken an invariant. The next epoch then takes over from the durable records.
     pub panicked: Arc<Notify>,
@@ -119,7 +118,6 @@ impl Term {
             retention: leader.retention,
             process_started: leader.started,
             panicked: Arc::default(),
-            pacer: Pacer::default(),
             fence,
             last_sequence: AtomicU64::new(0),
             is_closing: AtomicBool::new(false),
@@ -256,9 +254,6 @@ impl Term {
             }
         }
         self.store.admit(rows::OPEN.as_bytes(), b"")?;
-        if self.pacer.is_pacing() && record.targets.iter().any(|target| self.is_lagging(target)) {
-            return Err(self.pacer.refuse().into());
-        }
         self.with_census(&open, |census| {
             census.check_user(record.user.as_deref())?;
             census.check_targets(&record.targets).map(|()| census.count(&record))
@@ -269,10 +264,21 @@ impl Term {
         Ok(Admission::New(live, inbox))
     }
 
-    /// Only the replicas on this member can tell.
-    fn is_lagging(&self, target: &Target) -> bool {
-        let Target::Keyspace(name) = target else { return false };
-        self.host.keyspace(name).is_ok_and(|store| store.handle().is_lagging())
+    /// A transaction goes on when its client leaves, and its writes overtake the queues. So it waits in them before it begins: in that
+    /// of `system`, and in those of its keyspaces that have a replica on this member.
+    pub async fn await_turn(&self, targets: &BTreeSet<Target>) -> Result<(), ApiError> {
+        for target in targets {
+            if let Target::Keyspace(name) = target
+                && let Ok(store) = self.host.keyspace(name)
+                && store.handle().is_lagging()
+            {
+                store.await_turn().await?;
+            }
+        }
+        if self.store.handle().is_lagging() {
+            self.store.await_turn().await?;
+        }
+        Ok(())
     }
 
     /// Refuses participants for which too many transactions wait.

@@ -71,13 +71,13 @@ pub(crate) struct Client<'a> {
     written: usize,
     needs_flush: bool,
     pending: Option<Pending<'a>>,
+    /// The proposal of a handshake that has been answered already.
+    handshake: Option<Pending<'a>>,
     /// The name for the trace of the next batch.
     batch_name: Option<&'static str>,
     /// Whether a packet has come since the last check for silence.
     is_heard: bool,
     has_logged_quota: bool,
-    /// It has closed its side while it was owed a reply.
-    has_given_up: bool,
     /// The service's [`drains`](Service::drains) when the connection began.
     drains: u64,
 }
@@ -138,20 +138,19 @@ impl<'a> Client<'a> {
             written: 0,
             needs_flush: false,
             pending: None,
+            handshake: None,
             batch_name: None,
             is_heard: false,
             has_logged_quota: false,
-            has_given_up: false,
             drains: service.drains(),
         }
     }
 
-    /// Returns whether the client has left without a reply that it was owed.
-    pub(crate) async fn serve(mut self) -> bool {
+    pub(crate) async fn serve(mut self) {
         // The service closes or drains the connections that it finds, and this one may have come too late for that.
         let is_stopping = self.service.host.shutdown().is_requested();
         if is_stopping || self.service.is_closed() || !self.service.store.is_in_force(&self.settings) {
-            return false;
+            return;
         }
         self.connection.configure(self.settings.clone());
         let mut silence = pin!(sleep(HANDSHAKE_TIMEOUT));
@@ -176,7 +175,6 @@ impl<'a> Client<'a> {
             self.service.counters.failed_connections.add(reason);
         }
         self.log(&end);
-        self.has_given_up || (self.pending.is_some() && matches!(end, End::Broken(_)))
     }
 
     /// Goes on until nothing can be done without waiting.
@@ -185,6 +183,7 @@ impl<'a> Client<'a> {
             return Ok(());
         }
         for _ in 0..ROUNDS_MAX {
+            self.poll_handshake(cx);
             self.poll_action(cx);
             self.refresh_rights()?;
             self.poll_input(cx)?;
@@ -234,6 +233,27 @@ impl<'a> Client<'a> {
         }
     }
 
+    fn poll_handshake(&mut self, cx: &mut Context<'_>) {
+        if self.connection.detach_handshake() {
+            sim_hooks::reached!("a ZooKeeper session moves before the disks have stored the move");
+            self.handshake = self.pending.take();
+        }
+        let Some(Poll::Ready(result)) = self.handshake.as_mut().map(|pending| pending.as_mut().poll(cx))
+        else {
+            return;
+        };
+        self.handshake = None;
+        if let Err(error) = result {
+            self.connection.abandon();
+            self.note_failure(&error);
+        }
+    }
+
+    fn note_failure(&self, error: &str) {
+        self.service.counters.unavailable.add(1);
+        tracing::debug!(client = %self.address, "a ZooKeeper request failed: {error}");
+    }
+
     fn poll_action(&mut self, cx: &mut Context<'_>) {
         let Some(Poll::Ready(result)) = self.pending.as_mut().map(|pending| pending.as_mut().poll(cx)) else {
             return;
@@ -243,10 +263,7 @@ impl<'a> Client<'a> {
         match result {
             Ok(None) => {}
             Ok(Some(caller)) => self.login.accept(caller),
-            Err(error) => {
-                self.service.counters.unavailable.add(1);
-                tracing::debug!(client = %self.address, "a ZooKeeper request failed: {error}");
-            }
+            Err(error) => self.note_failure(&error),
         }
     }
 
@@ -299,9 +316,8 @@ impl<'a> Client<'a> {
 
     /// Under overload its requests are dropped, since they would delay the clients that still wait. ZooKeeper drops such requests too.
     fn end_input(&mut self) -> io::Result<()> {
-        let has_session = self.connection.timeout_ms() > 0;
-        self.has_given_up = !has_session || self.pending.is_some() || self.connection.queued_bytes() > 0;
-        if self.service.store.node().is_lagging() || (!has_session && self.service.pacer.is_pacing()) {
+        if self.service.store.node().is_lagging() {
+            serving::lifecycle::count_abandoned_writes(self.pending.is_some().into());
             sim_hooks::reached!("a ZooKeeper client leaves an overloaded member");
             return Err(io::ErrorKind::UnexpectedEof.into());
         }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use keyspaces::Keyspaces;
-use service_kit::{Host, Pacer};
+use service_kit::Host;
 use serving::{Freshness, Interruption};
 use sim_hooks::reached;
 use tokio::sync::Notify;
@@ -24,8 +24,6 @@ pub(crate) struct Service {
     pub(crate) users: etcd_machine::Reader,
     pub(crate) counters: Counters,
     pub(crate) admission: Admission,
-    /// Admits new sessions.
-    pub(crate) pacer: Pacer,
     /// A connection waits for the next renewal.
     pub(crate) renewal_wanted: Notify,
     is_closed: AtomicBool,
@@ -43,7 +41,6 @@ impl Service {
             users: keyspaces.default_store().reader(),
             counters: Counters::default(),
             admission: Admission::default(),
-            pacer: Pacer::default(),
             renewal_wanted: Notify::new(),
             is_stalled: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),

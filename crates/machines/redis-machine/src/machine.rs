@@ -133,7 +133,8 @@ impl StateMachine for Machine {
             }
             cx.end_replicated_step();
             if bytes_max.is_none() {
-                *outcome = Outcome::default();
+                // Every replica needs to know whom a hold has turned away.
+                *outcome = Outcome { refusal: outcome.refusal.take(), ..Outcome::default() };
             }
             self.replies.spend(outcome.replies.len());
             self.effects.outbox.finish_request(outcome);

@@ -9,12 +9,10 @@
 
 pub mod descriptors;
 pub mod disk;
-mod impatience;
 mod long_reads;
 pub mod memory;
 mod shortage;
 pub mod transfers;
 
-pub use impatience::Impatience;
 pub use long_reads::LongReads;
 pub use shortage::{Refusals, Resource, Shortage};

@@ -30,6 +30,7 @@ use trace_spans::WriteTiming;
 use transport::Peers;
 use types::with_sources;
 use types::{Epoch, SessionId, Slot, Time, assert_invariant};
+use write_queue::{Effect, Member};
 
 use crate::audit::AuditSchedule;
 use crate::binding::{Binding, Extent, encode_checked};
@@ -120,6 +121,11 @@ const KEPT_ENTRIES_MAX: usize = 16;
 
 /// How many session ids one run of the node may use, counted from its first.
 const SESSIONS_OF_A_RUN: u128 = 1 << 32;
+
+#[inline]
+fn is_of_run(first_session: SessionId, session: SessionId) -> bool {
+    session.0.wrapping_sub(first_session.0) < SESSIONS_OF_A_RUN
+}
 
 /// How long a timer's command is retried.
 const TIMER_WRITE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -337,6 +343,11 @@ impl<B: Binding> ApplyThread<B> {
             self.binding.restored(self.applier.machine());
             self.lead(self.leads_in)?;
         }
+        if self.node.shared.holds.is_contended()
+            || output.replies.iter().any(|reply| B::hold_effect(reply) != Effect::Ran)
+        {
+            self.note_holds(&output);
+        }
         self.node.shared.read_lease.set_applied(self.applier.applied().0);
 
         let own = own_outcomes(self.node.session, output.executed, output.replies, &output.refused);
@@ -353,6 +364,20 @@ impl<B: Binding> ApplyThread<B> {
             self.node.shared.removed(); // last, so that the client that requested the removal is answered before the core stops
         }
         Ok(())
+    }
+
+    #[cold]
+    fn note_holds(&mut self, output: &state_machine::Output<B::Machine>) {
+        let (now, own) = (self.node.shared.clock.mono(), self.node.session);
+        let hold = self.binding.hold(self.applier.machine(), now);
+        let member = |session: SessionId| {
+            if is_of_run(own, session) { Member::This } else { Member::Other(session.0) }
+        };
+        let done = output.executed.iter().filter(|executed| executed.outcome == Outcome::Done);
+        let mut commands = done
+            .zip(&output.replies)
+            .map(|(executed, reply)| (member(executed.session), B::hold_effect(reply)));
+        self.node.shared.holds.note_applied(now, &mut commands, hold);
     }
 
     fn checkpoint(&mut self, event: consensus::Event) -> Result<(), NodeError> {
@@ -497,7 +522,7 @@ fn own_outcomes<R: Send + 'static>(
     };
     let own = |Executed { slot, session, number, outcome }| {
         let reply = if outcome == Outcome::Done { replies.next() } else { None };
-        if session.0.wrapping_sub(first_session.0) >= SESSIONS_OF_A_RUN {
+        if !is_of_run(first_session, session) {
             return None;
         }
         let outcome = match outcome {

@@ -7,6 +7,7 @@ use consensus_dispatch::ProtocolNumber;
 use disk::StateEngine;
 use state_machine::{Applier, Content, Fatal, LeaderTimers, Output, StateMachine};
 use types::{Epoch, NodeId, Time, Wire};
+use write_queue::Effect;
 
 use crate::member::Publication;
 
@@ -54,6 +55,13 @@ pub trait Binding: Send + 'static {
     /// Whether a command with a [`cost`](Binding::cost) waits neither for a disk nor for a long read. Any thread may then apply it.
     const NEVER_BLOCKS: bool = false;
 
+    /// Whether a request of its protocol has a time limit. If not, a write waits in the queue for as long as its client does, and its
+    /// timeout runs only from its admission.
+    const CLIENTS_HAVE_DEADLINES: bool = true;
+
+    /// Whether large writes wait while the member's memory is short, because the machine keeps them there and may evict for them.
+    const IS_MEMORY_BOUND: bool = false;
+
     /// Where the state lives. Called again if the first state turns out to be damaged.
     fn source(&self) -> Source<Self::Machine>;
 
@@ -80,16 +88,32 @@ pub trait Binding: Send + 'static {
         None
     }
 
-    /// Whether a command is a client's ordinary write. While entries are applied late, such writes wait outside the log, where any other
-    /// command overtakes them, and may be refused. What keeps clients alive or lets an operator help must not.
+    /// Whether a command is a client's ordinary write. While the log has no room, such writes wait in its queue, and any other
+    /// command overtakes them. What keeps clients alive or lets an operator help must not wait.
     /// `is_of_clients` says that it was [proposed for](crate::MachineHandle::propose_for) clients, whatever caller it names.
-    fn is_sheddable(_command: &CommandOf<Self>, _is_of_clients: bool) -> bool {
+    fn is_queued(_command: &CommandOf<Self>, _is_of_clients: bool) -> bool {
         false
     }
 
-    /// The kind of a sheddable write. While writes wait, their kinds take turns.
+    /// The kind of a queued write. While writes wait, their kinds take turns.
     fn flow(_command: &CommandOf<Self>) -> u64 {
         0
+    }
+
+    /// Whether a command may take a *hold*, during which the machine turns other commands away.
+    fn may_hold(_command: &CommandOf<Self>) -> bool {
+        false
+    }
+
+    /// Whether the command with this reply has met a hold. It must tell on every replica, also where nobody waits for the reply.
+    #[inline]
+    fn hold_effect(_reply: &<Self::Machine as StateMachine>::Reply) -> Effect {
+        Effect::Ran
+    }
+
+    /// The id of the hold that is in force, and until when writes should wait for its end. Asked only after a command has met one.
+    fn hold(&mut self, _machine: &Self::Machine, _now: Time) -> Option<(u64, Time)> {
+        None
     }
 
     /// The state is open, and nothing has been applied in this run.

@@ -28,20 +28,21 @@
 //!   written through another member. A command of several clients is [withdrawn](crate::merged) when one of them has left.
 //!   After a [pause](crate::pause), nothing is sent until the ports have had time to notice who has left.
 
-mod admission;
 mod batches;
 mod commit_times;
-mod flows;
 mod log_cache;
 mod memory_log;
 mod notices;
 mod outputs;
+mod positions;
 mod questions;
+mod queueing;
 mod requests;
 #[cfg(test)]
 mod tests;
 mod unapplied;
 mod waiting_log;
+mod write_memory;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -56,15 +57,17 @@ use sim_hooks::{planted, reached};
 use tokio::sync::oneshot;
 use transport::{Outbox, Peers};
 use types::{Epoch, Now, Slot, Time};
+use write_queue::WriteQueue;
 
-use self::admission::Admission;
-pub(crate) use self::admission::Congestion;
 use self::commit_times::CommitTimes;
 use self::log_cache::LogCache;
 pub(crate) use self::memory_log::MemoryLog;
+pub(crate) use self::queueing::Congestion;
+use self::queueing::Queued;
 use self::requests::Write;
 use self::unapplied::Unapplied;
 use self::waiting_log::WaitingLog;
+use self::write_memory::WriteMemory;
 use crate::cluster_time::WallClock;
 use crate::commit_notices::CommitNotices;
 use crate::driven::Driven;
@@ -92,8 +95,9 @@ pub(crate) struct CoreThread<P: Driven> {
     instants: Instants,
     wall: WallClock,
     submitter: Submitter,
-    /// Client writes that wait because entries are applied late; `None` while the replica keeps up.
-    admission: Option<Box<Admission<Write>>>,
+    /// Client writes that wait for room in the log.
+    queue: WriteQueue<Queued>,
+    write_memory: WriteMemory,
     /// Client writes that have not been passed to the submitter yet.
     write_batcher: WriteBatcher<Write>,
     group_commit: GroupCommit,
@@ -148,6 +152,8 @@ pub(crate) struct CoreThread<P: Driven> {
     was_leading: bool,
     /// The end of the log when this member last became the leader. All entries of earlier leaders are at or below it.
     inherited: Slot,
+    /// What the peers were last told that this replica holds.
+    reported_position: Slot,
     was_role: Role,
     /// Whether the last membership had a voter whose disk was not pinned yet.
     was_bootstrapping: bool,
@@ -201,7 +207,8 @@ impl<P: Driven> CoreThread<P> {
             instants: Instants::read(start.shared.clock),
             wall: WallClock::default(),
             submitter: start.submitter,
-            admission: None,
+            queue: queueing::new_queue(),
+            write_memory: WriteMemory::new(),
             write_batcher: WriteBatcher::default(),
             group_commit: GroupCommit::default(),
             commit_notices: CommitNotices::default(),
@@ -239,6 +246,7 @@ impl<P: Driven> CoreThread<P> {
             drained: None,
             was_leading: false,
             inherited: Slot::ZERO,
+            reported_position: Slot::ZERO,
             was_role: Role::Follower,
             was_bootstrapping: false,
             disk: Vec::new(),
@@ -257,6 +265,7 @@ impl<P: Driven> CoreThread<P> {
             if self.was_leading && now.mono.since(deadline) > self.heartbeat_interval {
                 self.shared.metrics.heartbeats_late.add(1);
             }
+            self.share_positions();
             self.step(now, Input::Timer);
         }
         if self.submitter.deadline().is_some_and(|deadline| deadline <= now.mono) {
@@ -326,8 +335,8 @@ impl<P: Driven> CoreThread<P> {
                 self.own_outcome(now, outcome);
             }
             self.write_batcher.answered(now.mono, self.waiters.writes());
-            if let Some(admission) = &mut self.admission {
-                admission.applied(now.mono.since(self.commit_times.oldest().unwrap_or(now.mono)));
+            if self.queue.is_engaged() {
+                self.queue.handle_applied(now.mono.since(self.commit_times.oldest().unwrap_or(now.mono)));
             }
         }
         self.commit_times.forget(report.upto);
@@ -439,7 +448,8 @@ impl<P: Driven> CoreThread<P> {
 
     fn on_leadership(&mut self, role: Role, epoch: Epoch) {
         self.abandon_unwanted_writes();
-        if role == Role::Recovering && self.was_role != role && self.memory_log.is_none() {
+        let is_expected = self.memory_log.is_some() || self.shared.has_old_disk.load(Ordering::Relaxed);
+        if role == Role::Recovering && self.was_role != role && !is_expected {
             tracing::warn!(
                 keyspace = self.shared.keyspace,
                 "this member does not vote: its disk has lost something, or is not the one that it joined with; if \

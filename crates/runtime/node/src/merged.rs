@@ -6,14 +6,17 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 /// What a node must know of a merged command.
 #[derive(Clone, Debug)]
 pub struct Merged {
-    /// How many clients wait for it. Batching and admission count it as that many writes.
+    /// How many clients wait for it. Batching and the queue count it as that many writes.
     pub requests: usize,
     /// Shared with those clients.
     pub withdrawal: Withdrawal,
+    /// How long ago a hold first turned it away, if one has. It takes its place in the queue by that.
+    pub held_up_for: Option<Duration>,
 }
 
 /// Lets each client of a merged command withdraw it.
@@ -23,7 +26,7 @@ pub struct Withdrawal(Arc<AtomicBool>);
 impl Merged {
     /// For the request of one client.
     pub fn single() -> Merged {
-        Merged { requests: 1, withdrawal: Withdrawal::default() }
+        Merged { requests: 1, withdrawal: Withdrawal::default(), held_up_for: None }
     }
 }
 

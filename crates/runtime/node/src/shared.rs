@@ -1,5 +1,6 @@
 //! The state that all of a node's threads and handles share.
 
+mod holds;
 mod timers;
 
 use std::collections::BTreeMap;
@@ -87,6 +88,9 @@ pub struct ServiceCall {
 /// A notice travels as an answer frame too, for the same reason. Its body starts with the number of its channel.
 pub(crate) const NOTICE: u64 = u64::MAX - 1;
 
+/// So does the slot up to which a replica holds committed entries durably.
+pub(crate) const POSITION: u64 = u64::MAX - 2;
+
 /// A one-way message from another member.
 #[derive(Debug)]
 pub struct Notice {
@@ -132,6 +136,8 @@ pub(crate) struct Shared {
     pub(crate) timers: OnceLock<Arc<dyn Answers>>,
     /// Whether this member is a learner in the configuration in force.
     pub(crate) is_learner: AtomicBool,
+    /// Whether this replica is marked as having an [old disk](crate::old_disk).
+    pub(crate) has_old_disk: AtomicBool,
     /// Whether it serves clients even as a learner.
     pub(crate) is_full_member: AtomicBool,
     /// What this member waits for; `None` from the moment it serves clients.
@@ -142,6 +148,7 @@ pub(crate) struct Shared {
     /// Whether `health` refuses requests, to be read without a lock.
     pub(crate) refuses: AtomicBool,
     pub(crate) congestion: Mutex<Congestion>,
+    pub(crate) holds: holds::Holds,
     /// The group's time as of the last applied entry.
     pub(crate) time_ms: AtomicI64,
     /// Set by a panic. No worker starts another batch then.
@@ -187,6 +194,7 @@ impl Shared {
             deferred_sync: DeferredSync::default(),
             uses_journal: AtomicBool::new(false),
             is_learner: AtomicBool::new(false),
+            has_old_disk: AtomicBool::new(false),
             is_full_member: AtomicBool::new(false),
             waiting: watch::channel(Some(Waiting::Leader)).0,
             leader: watch::channel(None).0,
@@ -194,6 +202,7 @@ impl Shared {
             health: watch::Sender::default(),
             refuses: AtomicBool::new(false),
             congestion: Mutex::new(Congestion::None),
+            holds: holds::Holds::default(),
             time_ms: AtomicI64::new(i64::MIN),
             is_halted: AtomicBool::new(false),
             status: Mutex::new(status),

@@ -10,6 +10,7 @@ use consensus::Refusal;
 use trace_spans::Tick;
 use transport::{Peers, answer_frame};
 use types::{Epoch, Slot, Time};
+use write_queue::Pass;
 
 use crate::inputs::{AdminReply, NOT_LEADER, Question, QuestionReply, WriteReply};
 use crate::metrics::Metrics;
@@ -25,6 +26,9 @@ pub(crate) struct Waiters {
     write_requests: usize,
     /// The commands among `writes` that a leader's timers proposed, with the epoch that it led in.
     timer_writes: BTreeMap<u64, Epoch>,
+    /// The passes of the commands among `writes` that have one, and of those that have ended since the queue last asked.
+    passes: BTreeMap<u64, Pass>,
+    ended_passes: Vec<Pass>,
     reads: HashMap<u64, ReadWaiter>,
     admin_requests: HashMap<u64, AdminWaiter>,
     /// Requests that wait for a slot to be applied, by that slot, each with its deadline.
@@ -78,7 +82,18 @@ impl Waiters {
         self.writes.insert(ticket, (reply, submitted));
     }
 
+    pub(crate) fn add_pass(&mut self, ticket: u64, pass: Pass) {
+        self.passes.insert(ticket, pass);
+    }
+
+    pub(crate) fn take_ended_passes(&mut self) -> Vec<Pass> {
+        std::mem::take(&mut self.ended_passes)
+    }
+
     fn remove_write(&mut self, ticket: u64) -> Option<(WriteReply, Tick)> {
+        if !self.passes.is_empty() {
+            self.ended_passes.extend(self.passes.remove(&ticket));
+        }
         self.writes.remove(&ticket).inspect(|(reply, _)| self.write_requests -= reply.requests())
     }
 

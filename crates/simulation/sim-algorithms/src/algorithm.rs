@@ -5,7 +5,7 @@ use std::fmt;
 use sim_kernel::schedule::{Fault, MemberChange};
 
 use crate::report::{Figure, Statistics};
-use crate::{archive, balancer, commit, ensemble, eventual, gossip, locks, pow, sagas, shard};
+use crate::{archive, balancer, commit, ensemble, eventual, gossip, locks, pow, queue, sagas, shard};
 
 /// An algorithm that the simulator runs besides the consensus protocols.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,11 +36,13 @@ pub enum Algorithm {
     Balancer,
     /// The continuous archive and its restores, against an object store.
     Archive,
+    /// The queues before a shard's log, under overload.
+    Queue,
 }
 
 impl Algorithm {
     /// All of them.
-    pub const ALL: [Algorithm; 13] = [
+    pub const ALL: [Algorithm; 14] = [
         Algorithm::TwoPhase,
         Algorithm::ThreePhase,
         Algorithm::TwoPhaseClassic,
@@ -54,6 +56,7 @@ impl Algorithm {
         Algorithm::Saga,
         Algorithm::Balancer,
         Algorithm::Archive,
+        Algorithm::Queue,
     ];
 
     /// Its name on the command line and in traces.
@@ -72,6 +75,7 @@ impl Algorithm {
             Algorithm::Saga => "saga",
             Algorithm::Balancer => "balancer",
             Algorithm::Archive => "archive",
+            Algorithm::Queue => "queue",
         }
     }
 
@@ -97,7 +101,8 @@ impl Algorithm {
             | Algorithm::Locks
             | Algorithm::Saga
             | Algorithm::Balancer
-            | Algorithm::Archive => 9,
+            | Algorithm::Archive
+            | Algorithm::Queue => 9,
             _ => 100,
         }
     }
@@ -114,6 +119,7 @@ impl Algorithm {
             Algorithm::Saga => &sagas::INVARIANTS,
             Algorithm::Balancer => &balancer::INVARIANTS,
             Algorithm::Archive => &archive::INVARIANTS,
+            Algorithm::Queue => &queue::INVARIANTS,
             _ => &commit::INVARIANTS,
         }
     }
@@ -130,6 +136,7 @@ impl Algorithm {
             Algorithm::Saga => sagas::figures(statistics),
             Algorithm::Balancer => balancer::figures(statistics),
             Algorithm::Archive => archive::figures(statistics),
+            Algorithm::Queue => queue::figures(statistics),
             _ => commit::figures(statistics),
         }
     }
@@ -152,8 +159,11 @@ impl Algorithm {
     ///
     /// A participant has the only copy of its records, so no commit protocol survives their loss. Gossip uses no disk, and the
     /// disk of a miner or a replica only loses what was not synced. Session timeouts assume clocks that run alike. Only an
-    /// eventually consistent keyspace loses whole disks. It and the balancer change their members.
+    /// eventually consistent keyspace loses whole disks. It and the balancer change their members. The queues share a model of a log, and no network.
     pub fn supports(self, fault: &Fault) -> bool {
+        if self == Algorithm::Queue {
+            return matches!(fault, Fault::Pause { .. } | Fault::Crash { rot: 0, .. });
+        }
         let has_disk = !matches!(
             self,
             Algorithm::Swim | Algorithm::ProofOfWork | Algorithm::Balancer | Algorithm::Archive

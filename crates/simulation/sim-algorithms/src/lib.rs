@@ -21,6 +21,7 @@ mod options;
 #[cfg(development)]
 mod planted;
 mod pow;
+mod queue;
 mod replicated;
 mod report;
 mod run;

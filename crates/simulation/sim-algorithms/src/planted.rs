@@ -19,6 +19,8 @@ pub enum Planted {
     Znodes(zookeeper_machine::Planted),
     /// In the core of the continuous archive.
     Archive(recovery_core::archive::Planted),
+    /// In the queue before a shard's log.
+    Queue(write_queue::Planted),
     /// A participant's vote leaves before its record is durable.
     VoteBeforeDurable,
     /// An orphaned branch is left to its transaction's running core, which has its acknowledgement already.

@@ -13,6 +13,7 @@ use crate::ensemble::Member;
 use crate::eventual::{self, Eventual, Setup};
 use crate::gossip::{self, Gossip};
 use crate::pow::{self, Pow};
+use crate::queue::{self, Queues};
 use crate::replicated::{self, Group};
 use crate::sagas::{self, Sagas};
 use crate::shard::Frontend;
@@ -42,6 +43,7 @@ pub fn run(options: &Options, seed: u64, recorder: Recorder) -> Report {
         Algorithm::Saga => run_system::<Sagas>(options, seed, recorder),
         Algorithm::Balancer => run_system::<Balancer>(options, seed, recorder),
         Algorithm::Archive => run_system::<Archive>(options, seed, recorder),
+        Algorithm::Queue => run_system::<Queues>(options, seed, recorder),
         _ => run_system::<Commit>(options, seed, recorder),
     }
 }
@@ -68,6 +70,7 @@ pub fn schedule_of(options: &Options, seed: u64) -> Schedule {
         Algorithm::Saga => sagas::schedule(seed, nodes),
         Algorithm::Balancer => balancer::schedule(seed, nodes),
         Algorithm::Archive => archive::schedule(seed, nodes),
+        Algorithm::Queue => queue::schedule(seed, nodes),
         _ => commit::schedule(seed, nodes),
     };
     schedule.faults.retain(|timed| options.algorithm.supports(&timed.fault));

@@ -20,6 +20,8 @@ mod archive;
 mod eventual;
 #[path = "seeds/pow.rs"]
 mod pow;
+#[path = "seeds/queue.rs"]
+mod queue;
 #[path = "seeds/services.rs"]
 mod services;
 

@@ -83,7 +83,7 @@ impl Binding for KvBinding {
     }
 
     /// The services write as the server. Their heartbeats are transactions too, and must enter the log on arrival.
-    fn is_sheddable(proposal: &Proposal, is_of_clients: bool) -> bool {
+    fn is_queued(proposal: &Proposal, is_of_clients: bool) -> bool {
         let deletes_one_key =
             |op: &RequestOp| matches!(op, RequestOp::DeleteRange(it) if it.range_end.is_empty());
         (is_of_clients || proposal.caller != Caller::Server)

@@ -69,7 +69,7 @@ impl Handle {
         Box::pin(self.propose_when_released(&proposal, applied, started + timeout)).await
     }
 
-    /// The same store, for writes that the server makes for a client. Under overload they wait or are refused like the client's own.
+    /// The same store, for writes that the server makes for a client. Under overload they wait in the queue like the client's own.
     #[must_use]
     pub fn for_client(&self) -> Handle {
         Handle { is_for_client: true, ..self.clone() }

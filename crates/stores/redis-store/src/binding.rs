@@ -9,12 +9,16 @@ use bytes::Bytes;
 use node::{Binding, Extent, Source};
 use redis_machine::args::is;
 use redis_machine::memcached::{Action, Operation};
-use redis_machine::{Cursor, Event, Machine, Request, Spec, Timers, flag, table};
+use redis_machine::{
+    Cursor, Event, HoldStatus, Machine, Outcome, Refusal, Request, Spec, Timers, flag, table,
+};
 use state_machine::{Content, Fatal, LeaderTimers, Output};
 use types::sync::lock;
 use types::{Epoch, Time, Wire};
+use write_queue::Effect;
 
 use crate::freeing::free_in_background;
+use crate::shard::{long_script, unix_ms};
 
 /// Hears what a shard's replica does. It is called by the thread that applies entries, and must not block.
 pub trait Listener: Send + Sync {
@@ -52,11 +56,13 @@ pub(crate) struct RedisBinding {
     shard: usize,
     listeners: Listeners,
     cleanup_at: Option<Time>,
+    /// The hold as it was last renewed, and when this replica applied that.
+    renewal: Option<(HoldStatus, Time)>,
 }
 
 impl RedisBinding {
     pub(crate) fn new(shard: usize, listeners: Listeners) -> RedisBinding {
-        RedisBinding { shard, listeners, cleanup_at: None }
+        RedisBinding { shard, listeners, cleanup_at: None, renewal: None }
     }
 }
 
@@ -70,6 +76,8 @@ impl Binding for RedisBinding {
 
     // Long reads run on a copy of the state.
     const NEVER_BLOCKS: bool = true;
+    const CLIENTS_HAVE_DEADLINES: bool = false;
+    const IS_MEMORY_BOUND: bool = true;
 
     fn source(&self) -> Source<Machine> {
         Source::Memory(Machine::default())
@@ -84,7 +92,7 @@ impl Binding for RedisBinding {
         Some(Extent { size_bytes: reader.used_memory(), changes: reader.changes() })
     }
 
-    fn is_sheddable(request: &Request, _: bool) -> bool {
+    fn is_queued(request: &Request, _: bool) -> bool {
         let Request::Batch(batch) = request else { return matches!(request, Request::Memcached(_)) };
         let (mut cursor, mut args) = (batch.commands.cursor(), Vec::new());
         let is_for_operators = |spec: &Spec| spec.has(flag::ADMIN) || spec.name.ends_with("|kill");
@@ -109,6 +117,29 @@ impl Binding for RedisBinding {
             _ => {}
         }
         hasher.finish()
+    }
+
+    fn may_hold(request: &Request) -> bool {
+        long_script::has_script(request)
+    }
+
+    #[inline]
+    fn hold_effect(outcome: &Outcome) -> Effect {
+        match outcome.refusal {
+            Some(Refusal::Held) => Effect::TurnedAway,
+            Some(Refusal::LongScript(_)) => Effect::TookHold,
+            _ => Effect::Ran,
+        }
+    }
+
+    /// Writes wait until they would get `BUSY`, or would end a hold that has lapsed. The lease counts from when a renewal was applied
+    /// here: after one that was slow to apply, its replica has had no chance to send the next.
+    fn hold(&mut self, machine: &Machine, now: Time) -> Option<(u64, Time)> {
+        let hold = machine.as_reader().lock().hold()?;
+        self.renewal.take_if(|(renewed, _)| *renewed != hold);
+        let (_, renewed_at) = *self.renewal.get_or_insert((hold, now));
+        let busy_in = Duration::from_millis(hold.busy_ms.saturating_sub(unix_ms()).max(0).unsigned_abs());
+        Some((hold.id, (now + busy_in).min(renewed_at + long_script::LEASE)))
     }
 
     fn before_apply(&mut self, machine: &mut Machine) {

@@ -254,7 +254,11 @@ impl Rounds {
     }
 
     async fn propose(&self, mut proposal: Proposal, pass: GatePass, opened: Instant) {
-        let merged = Merged { requests: proposal.merged.clients, withdrawal: proposal.shared.withdrawal() };
+        let merged = Merged {
+            requests: proposal.merged.clients,
+            withdrawal: proposal.shared.withdrawal(),
+            held_up_for: None,
+        };
         let result = proposal.replica.run_plain(&mut proposal.merged.request, Some(merged)).await;
         let now = Instant::now();
         self.answered(now, pass, proposal.merged.clients);

@@ -1,12 +1,11 @@
 //! This member's replica of one shard.
 
-mod long_script;
+pub(crate) mod long_script;
 mod merged;
 mod mirror;
 pub(crate) mod publish;
 mod quota;
 mod traffic;
-mod window;
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -24,10 +23,8 @@ use types::sync::lock;
 
 use self::publish::Publisher;
 use self::quota::Quota;
-use self::window::Window;
 use crate::binding::{Listener, Listeners};
 use crate::reads::Reads;
-use crate::waiting::WaitingRequests;
 
 /// How long a request may take. It covers a few elections.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(15);
@@ -114,13 +111,10 @@ struct Shared {
     listeners: Listeners,
     publisher: Publisher,
     quota: Quota,
-    window: Window,
     /// The options that it was started with, and cannot change.
     start_options: BTreeMap<String, String>,
     account: Arc<Account>,
     reads: Reads,
-    /// Long scripts, and the requests that they hold up.
-    held_up: WaitingRequests,
     /// How many [`ChangeReports`] exist.
     change_reports: Mutex<usize>,
 }
@@ -144,11 +138,9 @@ impl Shard {
             listeners,
             publisher: Publisher::default(),
             quota,
-            window: Window::new(budget::memory::usage().map(|usage| usage.limit_bytes)),
             start_options,
             account,
             reads,
-            held_up: WaitingRequests::default(),
             change_reports: Mutex::new(0),
         }))
     }
@@ -181,10 +173,6 @@ impl Shard {
     /// The node that runs it.
     pub fn node(&self) -> &node::Handle {
         &self.0.handle
-    }
-
-    pub(crate) fn is_congested(&self) -> bool {
-        self.0.held_up.are_many() || self.node().is_congested()
     }
 
     /// Its state, without waiting for anything.
@@ -300,7 +288,7 @@ impl Shard {
     }
 
     async fn propose(&self, request: &Request) -> Result<Outcome, RunError> {
-        match self.propose_once(request).await {
+        match self.propose_once(request, None).await {
             Ok(outcome) if long_script::is_unfinished(&outcome) => {
                 long_script::finish(self, request, outcome).await
             }
@@ -308,11 +296,18 @@ impl Shard {
         }
     }
 
-    async fn propose_once(&self, request: &Request) -> Result<Outcome, RunError> {
+    /// `held_up_since` is when a hold first turned the request away.
+    async fn propose_once(
+        &self,
+        request: &Request,
+        held_up_since: Option<Instant>,
+    ) -> Result<Outcome, RunError> {
+        let held_up_for = held_up_since.map(|since| since.elapsed());
         if long_script::has_script(request) {
-            return long_script::propose(self, request).await;
+            return long_script::propose(self, request, held_up_for).await;
         }
-        self.propose_within(request, None, TIMEOUT).await
+        let client = held_up_for.map(|_| Merged { held_up_for, ..Merged::single() });
+        self.propose_within(request, client.as_ref(), TIMEOUT).await
     }
 
     pub(crate) async fn propose_within(
@@ -321,16 +316,11 @@ impl Shard {
         client: Option<&Merged>,
         limit: Duration,
     ) -> Result<Outcome, RunError> {
-        let _turn = match window::large_bytes(request) {
-            Some(bytes) => Some(Box::pin(self.0.window.enter(bytes)).await?),
-            None => None,
-        };
         let mut first_refusal = None;
         loop {
             match self.0.handle.propose_for(request, client.cloned(), limit).await {
                 Err(ProposeError::Busy)
-                    if !self.node().is_shedding()
-                        && !client.is_some_and(|client| client.withdrawal.is_withdrawn())
+                    if !client.is_some_and(|client| client.withdrawal.is_withdrawn())
                         && first_refusal.get_or_insert_with(Instant::now).elapsed() < TIMEOUT =>
                 {
                     tokio::time::sleep(PAUSE).await;

@@ -1,4 +1,4 @@
-//! Counts the requests that wait outside a node's own queue: for a long script, or for another member.
+//! Counts the requests that wait for another member, whose queue this one cannot see.
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;

@@ -24,7 +24,6 @@ mod import;
 pub mod ops;
 mod outbound;
 pub mod outbox;
-mod pacer;
 mod peers;
 mod planted;
 mod shares;
@@ -54,7 +53,6 @@ pub use node::cluster_time;
 pub use outbound::{
     AllowList, AllowListError, NoProxyError, Outbound, OutboundError, Proxies, Transfer, retry_after,
 };
-pub use pacer::{Admitted, Pacer};
 pub use peers::PeerAnswer;
 pub use serving::http::json;
 pub use shares::SystemShares;

@@ -7,6 +7,4 @@ sim_hooks::bugs! {
     StepRefusesWithoutBarrier,
     /// A member that is cut off admits a write by rights that were withdrawn
     CutOffMemberTrustsItsUsers,
-    /// Once clients have left, a service refuses new work for as long as it is retried
-    PacingNeverEnds,
 }

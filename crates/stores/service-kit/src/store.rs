@@ -85,12 +85,16 @@ impl Store {
         check.admit(&self.handle).await.map_err(|error| StoreError::Unavailable(error.to_string()))
     }
 
-    /// Refuses new work that would store a row like this one in `system`, if its share is full or the keyspace sheds writes.
+    /// Refuses new work that would store a row like this one in `system`, if its share is full.
     pub fn admit(&self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        if self.handle.is_shedding() {
-            return Err(node::ProposeError::Busy.into());
-        }
         self.shares.as_ref().map_or(Ok(()), |shares| shares.admit(self, key, value))
+    }
+
+    /// Waits for a turn in the keyspace's queue, if writes do. Call it before new work that goes on when its client leaves.
+    pub async fn await_turn(&self) -> Result<(), StoreError> {
+        // The turn has no effect, so an unknown outcome must not be reported as that of the work.
+        let turn = self.handle.await_turn(self.limits.timeout).await;
+        turn.map_err(|error| StoreError::Unavailable(error.to_string()))
     }
 
     pub(crate) fn is_full(&self) -> bool {

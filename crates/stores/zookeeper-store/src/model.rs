@@ -122,6 +122,8 @@ pub(crate) struct ZnodesBinding;
 impl Binding for ZnodesBinding {
     type Machine = Machine;
 
+    const CLIENTS_HAVE_DEADLINES: bool = false;
+
     fn source(&self) -> Source<Machine> {
         Source::Memory(Machine::default())
     }
@@ -140,7 +142,7 @@ impl Binding for ZnodesBinding {
         true
     }
 
-    fn is_sheddable(command: &Command, _: bool) -> bool {
+    fn is_queued(command: &Command, _: bool) -> bool {
         matches!(command, Command::Batch(_))
     }
 

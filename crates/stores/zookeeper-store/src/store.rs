@@ -23,9 +23,6 @@ const ELECTIONS_AWAITED: u32 = 3;
 /// Before a proposal that was refused as busy is tried again.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// The same for one that was shed, which clients have no error for. It returns as the newest write, so an impatient client must have left by then.
-const SHED_PAUSE: Duration = Duration::from_secs(1);
-
 /// A ZooKeeper keyspace. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Store {
@@ -170,7 +167,7 @@ impl Store {
                     Err(ProposeError::Busy)
                         if first_refusal.get_or_insert_with(Instant::now).elapsed() < TIMEOUT =>
                     {
-                        tokio::time::sleep(if self.handle.is_shedding() { SHED_PAUSE } else { PAUSE }).await;
+                        tokio::time::sleep(PAUSE).await;
                     }
                     result => return result.map(|(_, reply)| reply),
                 }
@@ -193,6 +190,12 @@ impl Store {
     pub fn renew_sessions(&self) -> BoxFuture<'_, Result<(), ReadError>> {
         Box::pin(async move {
             let replica = self.replica();
+            // Without the log's entries, a move simply waits until it is applied.
+            if replica.has_slow_moves(self.now())
+                && let Some(unapplied) = self.handle.unapplied_commands().await
+            {
+                replica.preview(unapplied, self.now());
+            }
             let Some(renewal) = replica.take_renewal(self.now()) else { return Ok(()) };
             let confirm = |answer| replica.confirm(&renewal, answer).then_some(());
             let confirmed = self.handle.ask_leader(renewal.question(), self.leader_timeout, confirm).await;

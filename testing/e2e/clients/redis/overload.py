@@ -24,6 +24,7 @@ SCANNED_KEYS = 10_000
 SHORT_SCRIPT_ROUNDS = 200_000
 # It outlasts its budget in the log, and holds the shard.
 LONG_SCRIPT_ROUNDS = 2_000_000
+LARGE_VALUE_BYTES = 500_000
 HTTP_OK = b"HTTP/1.1 200"
 
 
@@ -81,11 +82,13 @@ async def measure(name: str, write: Request, read: Request) -> bool:
             for it in range(int(2 * capacity * OVERLOAD_SECONDS))
         )
     )
+    # Clients that wait send the same write amid the overload, and none of them may be refused.
+    waiting = asyncio.create_task(closed_loop(write, 2, OVERLOAD_SECONDS))
     await asyncio.sleep(OVERLOAD_SECONDS)
     while not await read.succeeds() and time.monotonic() < end + 30:
         await asyncio.sleep(0.05)
     recovery = time.monotonic() - end
-    useful = sum(await writes) / OVERLOAD_SECONDS / capacity
+    useful = (sum(await writes) / OVERLOAD_SECONDS + await waiting) / capacity
     print(
         f"{name}: capacity {capacity:.0f}/s; a bulk load gets {bulk / capacity:.2f} of it, and twice the load {useful:.2f}; "
         f"{(await reads).count(False)} reads failed meanwhile, and one succeeded {recovery:.1f} s after it",
@@ -98,6 +101,14 @@ async def scripts(name: str, port: int, rounds: int) -> bool:
     script = f"eval \"local s = 0 for i = 1, {rounds} do s = s + i end return redis.call('incr', 'n')\" 0\r\n"
     return await measure(
         name, Request(port, script.encode(), b":"), Request(port, b"get n\r\n", b"$")
+    )
+
+
+async def large_values(name: str, port: int) -> bool:
+    value = b"x" * LARGE_VALUE_BYTES
+    write = b"*3\r\n$3\r\nset\r\n$4\r\npage\r\n$%d\r\n%s\r\n" % (len(value), value)
+    return await measure(
+        name, Request(port, write, b"+OK"), Request(port, b"strlen page\r\n", b":")
     )
 
 
@@ -136,6 +147,7 @@ def at_one_member(program: str) -> Iterator[bool]:
         yield asyncio.run(
             scripts("long Redis scripts", member.port, LONG_SCRIPT_ROUNDS)
         )
+        yield asyncio.run(large_values("large Redis values", member.port))
         yield asyncio.run(transactions("etcd transactions", member.client_port))
         yield asyncio.run(transactions("etcd transactions with auth=none", open_port))
 

@@ -29,15 +29,22 @@ pub fn check(site: &mut Site) -> anyhow::Result<String> {
 
     // The member waits for the client to read the value.
     let mut stream = net::connect(port)?;
-    let pipeline = format!("get large\r\n{}set order 0 0 4\r\nlate\r\n", "mn\n".repeat(NO_OPS));
+    let pipeline = format!(
+        "get large\r\n{}set order 0 0 4\r\nlate\r\nset note 0 0 3 noreply\r\nran\r\n",
+        "mn\n".repeat(NO_OPS)
+    );
     stream.write_all(pipeline.as_bytes())?;
     pause(site, 0, || Ok(stream.shutdown(Shutdown::Write)?))?;
     io::copy(&mut stream, &mut io::sink()).ok(); // or it is reset
 
+    eventually(|| {
+        ensure!(memcached::get(port, "note")? == "ran", "{port} dropped a write that asked for no reply");
+        Ok(())
+    })?;
     let order = eventually(|| memcached::get(port, "order"))?;
     ensure!(order == "paid", "{port} ran a write whose client had left during its pause");
     connect_while_cut_off(site)?;
-    Ok("the rest of a pipeline did not run after its client had left".to_owned())
+    Ok("after its client had left, only the write of a pipeline that asked for no reply ran".to_owned())
 }
 
 /// Clients move to another server after a broken connection, and not after an error message.

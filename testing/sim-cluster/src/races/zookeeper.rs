@@ -1,4 +1,4 @@
-//! A crowd of ZooKeeper clients gives up on its handshakes, so that the member paces new sessions.
+//! A crowd of ZooKeeper clients gives up on its handshakes. That must cost no other client its connection, or its new session.
 
 use std::thread::sleep;
 
@@ -19,6 +19,6 @@ pub fn check(site: &mut Site) -> anyhow::Result<String> {
         sleep(ARRIVAL);
         bystander.ping().context("a crowd has cost a bystander its connection")?;
     }
-    eventually(|| Session::open(port, 0)).context("an idle member refuses sessions after a crowd")?;
+    Session::open(port, 0).context("an idle member refuses sessions after a crowd")?;
     Ok("a crowd that gave up kept nobody out".to_owned())
 }

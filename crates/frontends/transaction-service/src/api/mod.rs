@@ -57,12 +57,8 @@ async fn route(term: &Arc<Term>, call: &Call) -> Result<Reply, ApiError> {
     identity.require(&[Need::User])?;
     let segments: Vec<&str> = call.head.path.trim_end_matches('/').split('/').collect();
     match (call.head.method.as_str(), &segments[..]) {
-        ("POST", ["transactions"]) => {
-            term.pacer.admit().await?.answer(transactions::run(term, identity, call).await)
-        }
-        ("POST", ["transactions", "begin"]) => {
-            term.pacer.admit().await?.answer(transactions::begin(term, identity, call).await)
-        }
+        ("POST", ["transactions"]) => transactions::run(term, identity, call).await,
+        ("POST", ["transactions", "begin"]) => transactions::begin(term, identity, call).await,
         ("POST", ["transactions", id, "operations"]) => transactions::execute(term, identity, id, call).await,
         ("POST", ["transactions", id, "enlist"]) => transactions::enlist(term, identity, id, call).await,
         ("POST", ["transactions", id, "commit"]) => transactions::commit(term, identity, id, call).await,

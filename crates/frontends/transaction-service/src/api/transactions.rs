@@ -127,6 +127,7 @@ async fn admit(term: &Term, record: Record, chosen: Option<&TransactionId>) -> R
     if let Some(id) = chosen {
         own_id::check_lost_history(term, id, &record).await?;
     }
+    term.await_turn(&record.targets).await?;
     term.admit(record, chosen)
 }
 

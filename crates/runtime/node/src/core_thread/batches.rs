@@ -38,8 +38,8 @@ impl<P: Driven> CoreThread<P> {
         for input in inputs.drain(..) {
             self.input(now, input);
         }
-        if self.admission.is_some() {
-            self.poll_admission(now);
+        if self.queue.is_engaged() {
+            self.poll_queue(now);
         }
         // An answered write may let the submitter send one that it has held back.
         let may_resume_writes = has_reports && self.submitter.needs_poll();
@@ -172,7 +172,7 @@ impl<P: Driven> Worker for CoreThread<P> {
     }
 
     fn wakes_at(&self) -> Option<Instant> {
-        let awaiting_apply = (self.waiters.has_awaiting_apply() || self.admission.is_some())
+        let awaiting_apply = (self.waiters.has_awaiting_apply() || self.queue.is_engaged())
             .then(|| self.shared.clock.mono() + READ_EXPIRY_INTERVAL);
         let all = [
             self.core.deadline(),

@@ -1,4 +1,4 @@
-//! When the entries that are being applied were committed, for the traces of writes and for admission.
+//! When the entries that are being applied were committed, for the traces of writes and for the queue.
 
 use std::collections::VecDeque;
 

@@ -5,11 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus::{AdminRequest, FaultModel, ReadLevel, Role, Status, SubmitRequest, Submitter, WriteSeq};
 use sim_hooks::{planted, reached};
-use types::sync::lock;
 use types::{Now, Time};
+use write_queue::Pass;
 
 use super::CoreThread;
-use super::admission::{Admission, Verdict, Waiting, is_late};
 use crate::driven::Driven;
 use crate::inputs::{AdminReply, ApplyInput, ClientInput, WriteReply};
 use crate::pause::SettlingChange;
@@ -19,13 +18,15 @@ use crate::tap::LogEnd;
 use crate::waiters::{AdminWaiter, ReadReply, ReadWaiter, Waiters, refuse_read};
 
 /// Commands of this node's clients that may be outstanding; beyond this they are told to try again.
-const WRITES_OUTSTANDING_MAX: usize = 16_384;
+pub(super) const WRITES_OUTSTANDING_MAX: usize = 16_384;
 
 /// An encoded command, its deadline, and the recipient of its outcome.
 pub(super) struct Write {
-    body: Bytes,
-    deadline: Time,
-    reply: WriteReply,
+    pub(super) body: Bytes,
+    pub(super) deadline: Time,
+    pub(super) reply: WriteReply,
+    /// Boxed, because few writes have one.
+    pub(super) pass: Option<Box<Pass>>,
 }
 
 impl Write {
@@ -33,34 +34,23 @@ impl Write {
         let body = if self.reply.is_withdrawn() { Bytes::new() } else { self.body };
         let ticket = submitter.submit(now.mono, SubmitRequest::Write(body), self.deadline);
         waiters.add_write(ticket, self.reply, clock.tick(now.mono));
+        if let Some(pass) = self.pass {
+            waiters.add_pass(ticket, *pass);
+        }
     }
 
-    fn refuse(self, error: ProposeError) {
+    pub(super) fn refuse(self, error: ProposeError) {
         if let WriteReply::Client(reply, _) = self.reply {
             drop(reply.send(Err(error))); // the client may have left
         }
     }
 
     #[cfg(development)]
-    fn refuse_and_keep(self) -> Write {
-        let kept = Write { body: self.body.clone(), deadline: self.deadline, reply: WriteReply::Alarm };
+    pub(super) fn refuse_and_keep(self) -> Write {
+        let kept =
+            Write { body: self.body.clone(), deadline: self.deadline, reply: WriteReply::Alarm, pass: None };
         self.refuse(ProposeError::Busy);
         kept
-    }
-}
-
-impl Waiting for Write {
-    fn requests(&self) -> usize {
-        self.reply.requests()
-    }
-
-    fn deadline(&self) -> Time {
-        self.deadline
-    }
-
-    /// The other clients of a merged command propose their own requests when it is refused.
-    fn has_client_left(&self) -> bool {
-        self.reply.is_withdrawn() || matches!(&self.reply, WriteReply::Client(reply, _) if reply.is_closed())
     }
 }
 
@@ -90,7 +80,7 @@ impl<P: Driven> CoreThread<P> {
             ClientInput::Question(ask) => self.question(now, ask),
             ClientInput::AdminRequest { admin, timeout, reply } => self.admin(now, admin, timeout, reply),
             ClientInput::ExpireAll => {
-                self.refuse_unadmitted();
+                self.refuse_queued();
                 self.submitter.expire_all(&mut self.outcomes);
                 self.waiters.expire(Time(u64::MAX), &self.peers, &self.shared.metrics);
             }
@@ -103,8 +93,11 @@ impl<P: Driven> CoreThread<P> {
                 }
                 reply.send(LogEnd { epoch, last, is_leader }).ok(); // the cut may have been given up
             }
+            ClientInput::Unapplied { reply } => {
+                reply.send(self.core.unapplied_entries()).ok(); // the caller may have gone
+            }
             ClientInput::Drain { drained } => {
-                self.refuse_unadmitted();
+                self.refuse_queued();
                 self.draining = true;
                 self.drained = Some(drained);
             }
@@ -119,15 +112,9 @@ impl<P: Driven> CoreThread<P> {
                 let error = if is_full { ProposeError::Busy } else { ProposeError::Stopped };
                 drop(reply.send(Err(error))); // the client may have left
             }
-            WriteReply::Client(..)
-                if self.admission.is_some()
-                    || self.commit_times.oldest().is_some_and(|committed| is_late(now.mono, committed)) =>
-            {
-                self.admit_later(now, Write { body, deadline, reply });
-            }
-            WriteReply::Client(..) => self.admit(now, Write { body, deadline, reply }),
+            WriteReply::Client(..) => self.admit_or_queue(now, Write { body, deadline, reply, pass: None }),
             // The node's own commands skip the batcher: a timer's command can only be abandoned once the submitter has it.
-            _ => Write { body, deadline, reply }.submit(
+            _ => Write { body, deadline, reply, pass: None }.submit(
                 now,
                 self.shared.clock,
                 &mut self.submitter,
@@ -137,55 +124,13 @@ impl<P: Driven> CoreThread<P> {
     }
 
     #[inline]
-    fn admit(&mut self, now: Now, write: Write) {
+    pub(super) fn admit(&mut self, now: Now, write: Write) {
         let requests = write.reply.requests();
         if requests > 1 {
             self.commit_notices.merged();
         }
         self.group_commit.add(write.body.len());
         self.write_batcher.add_merged(now.mono, write, requests);
-    }
-
-    /// Has a write wait for [`poll_admission`](CoreThread::poll_admission), if it may.
-    #[cold]
-    fn admit_later(&mut self, now: Now, write: Write) {
-        let admission = self.admission.get_or_insert_with(|| Box::new(Admission::new(now.mono)));
-        let is_of_clients = matches!(write.reply, WriteReply::Client(_, Some(_)));
-        let binding = self.shared.timers.get();
-        let Some(flow) = binding.and_then(|it| it.sheddable_flow(write.body.clone(), is_of_clients)) else {
-            return self.admit(now, write);
-        };
-        planted!(RefusedWriteRuns => return self.admit(now, write.refuse_and_keep()));
-        if admission.len() >= WRITES_OUTSTANDING_MAX {
-            return write.refuse(ProposeError::Busy);
-        }
-        admission.add(now.mono, flow, write);
-    }
-
-    #[cold]
-    pub(super) fn poll_admission(&mut self, now: Now) {
-        let in_flight = self.writes();
-        let Some(admission) = &mut self.admission else { return };
-        let verdicts = admission.poll(now.mono, self.commit_times.oldest(), in_flight);
-        // Before the refusals, whose receivers look at it.
-        *lock(&self.shared.congestion) = admission.congestion(now.mono);
-        self.admission.take_if(|admission| admission.is_calm(now.mono));
-        for verdict in verdicts {
-            match verdict {
-                Verdict::Admitted(write) => self.admit(now, write),
-                Verdict::Refused(write) => {
-                    self.shared.metrics.proposals_failed.add(write.requests() as u64);
-                    write.refuse(ProposeError::Busy);
-                }
-            }
-        }
-    }
-
-    /// Tells the writes that wait for admission that they had no effect, and should go to another member.
-    fn refuse_unadmitted(&mut self) {
-        for write in self.admission.iter_mut().flat_map(|admission| admission.take_all()) {
-            write.refuse(ProposeError::NoLeader);
-        }
     }
 
     /// Passes delayed writes to the core and the submitter, unless the group commit or the batcher still holds them.

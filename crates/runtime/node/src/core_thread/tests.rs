@@ -194,6 +194,7 @@ fn thread() -> CoreThread<Scripted> {
     let roster = Roster::new(NodeId(1), &Membership::default());
     let clock = shared.clock;
     let config = PeersConfig {
+        starts: Arc::default(),
         version: Arc::default(),
         me,
         keys: None,
@@ -348,7 +349,10 @@ fn a_merged_command_is_retried_as_the_empty_one_once_one_of_its_clients_has_left
     for (leaves_at_ms, attempts) in [(0, ["", ""]), (10, ["merged", ""]), (20, ["merged", "merged"])] {
         let (mut thread, withdrawal) = (thread(), Withdrawal::default());
         let (reply, _answer) = oneshot::channel();
-        let reply = WriteReply::Client(reply, Some(Merged { requests: 3, withdrawal: withdrawal.clone() }));
+        let reply = WriteReply::Client(
+            reply,
+            Some(Merged { requests: 3, withdrawal: withdrawal.clone(), held_up_for: None }),
+        );
         let write = ClientInput::Write { body: "merged".into(), timeout: Duration::from_secs(3), reply };
         for (ms, input) in [(0, new_epoch(2)), (1, CoreInput::Client(write)), (10, new_epoch(4))] {
             if leaves_at_ms <= ms {

@@ -13,6 +13,7 @@ use types::{NodeId, WallTime};
 use super::Handle;
 use crate::core_thread::Congestion;
 use crate::inputs::ClientInput;
+use crate::merged::Merged;
 use crate::replies::ProposeError;
 
 /// A refusal takes this long, so that a caller that retries at once does not spin.
@@ -48,19 +49,28 @@ impl Handle {
         }
     }
 
-    /// Whether entries are applied late, so that [sheddable](crate::Binding::is_sheddable) writes take turns.
+    /// Whether clients' writes go through the [queue](crate::Binding::is_queued), because the log has lately had no room for one.
     pub fn is_lagging(&self) -> bool {
-        *lock(&self.shared.congestion) >= Congestion::Lagging
+        *lock(&self.shared.congestion) >= Congestion::Engaged
     }
 
-    /// Whether writes wait long to be proposed. A port should then drop those whose clients have given up.
+    /// Whether writes wait in the queue. A port should then look for clients that have given up.
     pub fn is_congested(&self) -> bool {
-        *lock(&self.shared.congestion) >= Congestion::Standing
+        *lock(&self.shared.congestion) == Congestion::Waiting
     }
 
-    /// Whether such writes are refused as [`ProposeError::Busy`]. A port should then tell its client, and not try again.
-    pub fn is_shedding(&self) -> bool {
-        *lock(&self.shared.congestion) == Congestion::Shedding
+    /// Waits in the queue as a client's write would, while this replica [is lagging](Handle::is_lagging). For work whose own writes
+    /// overtake the queue, and which cannot be dropped once it has begun.
+    ///
+    /// # Errors
+    /// [`ProposeError`]; it is safe to try again.
+    pub fn await_turn(&self, timeout: Duration) -> BoxFuture<'_, Result<(), ProposeError>> {
+        Box::pin(async move {
+            if self.is_lagging() && !self.is_read_only() {
+                self.propose_encoded(Bytes::new(), Some(Merged::single()), timeout).await?;
+            }
+            Ok(())
+        })
     }
 
     /// Has this replica take a checkpoint in the background, and then delete its log. The disk must have room for the checkpoint.

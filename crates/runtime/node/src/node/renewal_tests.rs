@@ -69,7 +69,7 @@ impl Binding for Stalling {
         }
     }
 
-    fn is_sheddable(_: &Append, _: bool) -> bool {
+    fn is_queued(_: &Append, _: bool) -> bool {
         true
     }
 

@@ -36,8 +36,14 @@ pub(crate) trait Answers: Send + Sync {
     /// [`Binding::renewals_undone_by`] of each command in an entry's payload.
     fn undone_by(&self, payload: Bytes) -> Vec<Undone>;
 
-    /// The [`Binding::flow`] of an encoded command, if it [is sheddable](Binding::is_sheddable).
-    fn sheddable_flow(&self, body: Bytes, is_of_clients: bool) -> Option<u64>;
+    /// The [`Binding::flow`] of an encoded command and [`Binding::may_hold`], if it [is queued](Binding::is_queued).
+    fn queued_as(&self, body: Bytes, is_of_clients: bool) -> Option<(u64, bool)>;
+
+    /// See [`Binding::CLIENTS_HAVE_DEADLINES`].
+    fn have_clients_deadlines(&self) -> bool;
+
+    /// See [`Binding::IS_MEMORY_BOUND`].
+    fn is_memory_bound(&self) -> bool;
 }
 
 pub(crate) struct SharedTimers<B: Binding> {
@@ -95,8 +101,16 @@ impl<B: Binding> Answers for SharedTimers<B> {
         commands.flat_map(|command| B::renewals_undone_by(&command)).collect()
     }
 
-    fn sheddable_flow(&self, body: Bytes, is_of_clients: bool) -> Option<u64> {
+    fn queued_as(&self, body: Bytes, is_of_clients: bool) -> Option<(u64, bool)> {
         let command = CommandOf::<B>::from_bytes(body).ok()?;
-        B::is_sheddable(&command, is_of_clients).then(|| B::flow(&command))
+        B::is_queued(&command, is_of_clients).then(|| (B::flow(&command), B::may_hold(&command)))
+    }
+
+    fn have_clients_deadlines(&self) -> bool {
+        B::CLIENTS_HAVE_DEADLINES
+    }
+
+    fn is_memory_bound(&self) -> bool {
+        B::IS_MEMORY_BOUND
     }
 }

@@ -53,7 +53,7 @@ impl Priority {
     }
 }
 
-/// Waiters of one flow are served in order of arrival.
+/// Waiters that share their turns.
 pub type Flow = (Tenant, Priority);
 
 #[derive(Debug)]
@@ -86,11 +86,6 @@ impl<T> FairQueue<T> {
         self.len
     }
 
-    /// When a flow's oldest waiter arrived.
-    pub fn since(&self, flow: &Flow) -> Option<Instant> {
-        self.flows.get(flow)?.front().map(|first| first.since)
-    }
-
     /// Appends a waiter to a flow.
     pub fn push(&mut self, flow: Flow, waiting: Waiter<T>) {
         self.len += 1;
@@ -101,10 +96,13 @@ impl<T> FairQueue<T> {
         self.flows.insert(flow, VecDeque::from([waiting]));
     }
 
-    /// Removes the next waiter to be served.
-    pub fn pop(&mut self) -> Option<Waiter<T>> {
+    /// Removes a waiter of the flow whose turn it is: its oldest if `serves_oldest` says so of that, and otherwise its newest.
+    pub fn pop(&mut self, mut serves_oldest: impl FnMut(&Waiter<T>) -> bool) -> Option<Waiter<T>> {
+        let mut take = |line: &mut VecDeque<Waiter<T>>| {
+            if serves_oldest(line.front()?) { line.pop_front() } else { line.pop_back() }
+        };
         while let Some((start_tag, flow)) = self.start_tags.pop_first() {
-            let Some(next) = self.flows.get_mut(&flow).and_then(VecDeque::pop_front) else {
+            let Some(next) = self.flows.get_mut(&flow).and_then(&mut take) else {
                 self.flows.remove(&flow); // it is empty, and the others have caught up
                 continue;
             };
@@ -137,10 +135,10 @@ mod tests {
     fn who_asks_for_little_waits_for_one_turn_of_each_other_lane() {
         let mut queue = FairQueue::default();
         (0..1000).for_each(|_| queue.push(flow("greedy", Priority::Normal), one("greedy", 1)));
-        (0..100).for_each(|_| assert!(queue.pop().is_some()));
+        (0..100).for_each(|_| assert!(queue.pop(|_| true).is_some()));
         for _ in 0..10 {
             queue.push(flow("modest", Priority::Normal), one("modest", 1));
-            let served = [queue.pop(), queue.pop()].map(|waiter| waiter.unwrap().value);
+            let served = [queue.pop(|_| true), queue.pop(|_| true)].map(|waiter| waiter.unwrap().value);
             assert!(served.contains(&"modest"), "{served:?}");
         }
         assert_eq!(queue.len(), 890);
@@ -154,7 +152,7 @@ mod tests {
         let mut served = 0;
         for _ in 0..100 {
             queue.push(flow("returns", Priority::Normal), one("returns", 1));
-            while queue.pop().is_some_and(|waiter| waiter.value == "stays") {
+            while queue.pop(|_| true).is_some_and(|waiter| waiter.value == "stays") {
                 served += 1;
             }
         }
@@ -168,7 +166,7 @@ mod tests {
             (0..1000).for_each(|_| queue.push(flow(name, priority), one(name, 1)));
         }
         (0..1000).for_each(|_| queue.push(flow("large", Priority::Normal), one("large", 8)));
-        let served: Vec<&str> = (0..740).filter_map(|_| Some(queue.pop()?.value)).collect();
+        let served: Vec<&str> = (0..740).filter_map(|_| Some(queue.pop(|_| true)?.value)).collect();
         let count = |name| served.iter().filter(|waiter| **waiter == name).count();
         let counts = ["high", "normal", "low", "large"].map(count);
         for (count, expected) in counts.into_iter().zip([640, 80, 10, 10]) {
@@ -182,8 +180,7 @@ mod tests {
         for (name, priority) in FLOWS {
             queue.push(flow(name, priority), one(name, 1));
         }
-        while queue.pop().is_some() {}
+        while queue.pop(|_| true).is_some() {}
         assert!(queue.flows.is_empty() && queue.start_tags.is_empty());
-        assert_eq!(queue.since(&flow("low", Priority::Low)), None);
     }
 }

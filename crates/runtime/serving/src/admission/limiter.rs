@@ -1,21 +1,16 @@
-//! Limits the writes in flight at a member. The others wait in a fair queue, or are refused.
+//! Limits the writes in flight at a member. The others wait in a fair queue, each until its own deadline.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use budget::Impatience;
 use metrics::Counter;
 use tokio::sync::oneshot;
+use types::Time;
 use types::sync::lock;
+use write_queue::Order;
 
-use super::fair_queue::{FairQueue, Flow, Priority, Waiter};
+use super::fair_queue::{FairQueue, Flow, Waiter};
 use super::window::Window;
-
-/// A flow refuses new waiters once its oldest has waited this long: more than an election, less than clients' timeouts.
-const QUEUE_DELAY_MAX: Duration = Duration::from_secs(2);
-
-/// While clients give up before their turn, no write waits longer than this.
-const SHEDDING_WAIT_MAX: Duration = Duration::from_millis(250);
 
 /// The most waiters of all flows together.
 const WAITING_MAX: usize = 16_384;
@@ -35,13 +30,54 @@ struct State {
     window: Window,
     /// Empty unless the window is full.
     queue: FairQueue<oneshot::Sender<Permit>>,
-    impatience: Impatience<Instant>,
+    order: Order,
+    /// How many newer waiters have been served since an oldest one was.
+    overtaken: u32,
+    /// Time zero of `order`.
+    origin: Option<Instant>,
 }
 
 impl State {
     /// Whether a waiter may be admitted.
     fn has_room(&self) -> bool {
         self.window.has_room(self.in_flight) || self.window.has_room_for_one(self.in_flight, Instant::now())
+    }
+
+    fn time(&mut self, instant: Instant) -> Time {
+        Time(0) + instant.duration_since(*self.origin.get_or_insert(instant))
+    }
+
+    /// Each tenant's waiters are served in the same order as in the queue before the log.
+    fn pop(&mut self) -> Option<Waiter<oneshot::Sender<Permit>>> {
+        let instant = (self.queue.len() > 0).then(Instant::now)?;
+        let now = self.time(instant);
+        let State { queue, order, overtaken, .. } = self;
+        queue.pop(|oldest| {
+            if oldest.value.is_closed() {
+                return true;
+            }
+            let serves_oldest =
+                order.serves_oldest(now, now - instant.duration_since(oldest.since), *overtaken);
+            *overtaken = if serves_oldest { 0 } else { *overtaken + 1 };
+            serves_oldest
+        })
+    }
+}
+
+/// A write in the queue. Dropping it before its turn means that its client has left, or that its deadline has passed.
+struct Wait<'a> {
+    limiter: &'a Limiter,
+    since: Instant,
+    has_turn: bool,
+}
+
+impl Drop for Wait<'_> {
+    fn drop(&mut self) {
+        if !self.has_turn {
+            let mut state = self.limiter.lock();
+            let now = state.time(Instant::now());
+            state.order.note_departure(now, self.since.elapsed());
+        }
     }
 }
 
@@ -58,14 +94,14 @@ pub struct Permit {
 }
 
 impl Limiter {
-    /// Waits up to `timeout` for a permit; `None` if the member is overloaded. `flow` is only called under load. Cancel safe.
+    /// Waits up to `timeout` for a permit; `None` after that, or if the queue is full. `flow` is only called under load. Cancel safe.
     pub async fn acquire(
         self: &Arc<Limiter>,
         cost: u64,
         flow: impl FnOnce() -> Flow,
-        mut timeout: Duration,
+        timeout: Duration,
     ) -> Option<Permit> {
-        let granted = {
+        let (granted, since) = {
             let mut state = self.lock();
             if state.window.has_room(state.in_flight) {
                 return Some(self.permit(&mut state, cost));
@@ -75,20 +111,19 @@ impl Limiter {
             if state.queue.len() == 0 && state.window.has_room_for_one(state.in_flight, since) {
                 return Some(self.permit(&mut state, cost));
             }
-            let is_overloaded = state.queue.since(&flow).is_some_and(|first| since - first > QUEUE_DELAY_MAX);
-            if is_overloaded || state.queue.len() >= WAITING_MAX {
+            if state.queue.len() >= WAITING_MAX {
                 self.refused.add(1);
                 return None;
             }
-            if flow.1 != Priority::High && state.impatience.sheds(since) {
-                timeout = timeout.min(SHEDDING_WAIT_MAX);
-            }
             let (value, granted) = oneshot::channel();
+            state.origin.get_or_insert(since);
             state.queue.push(flow, Waiter { since, cost, value });
-            granted
+            (granted, since)
         };
+        let mut wait = Wait { limiter: self, since, has_turn: false };
         let permit = tokio::time::timeout(timeout, granted).await.ok().and_then(Result::ok);
-        if permit.is_none() {
+        wait.has_turn = permit.is_some();
+        if !wait.has_turn {
             self.refused.add(1);
         }
         permit
@@ -120,14 +155,8 @@ impl Limiter {
                 if !state.has_room() {
                     return;
                 }
-                let Some(next) = state.queue.pop() else { return };
+                let Some(next) = state.pop() else { return };
                 state.in_flight += next.cost;
-                if !next.value.is_closed() {
-                    state.impatience.served();
-                } else if !state.impatience.sheds(next.since) {
-                    // Otherwise it was refused here, and must not prolong the refusals.
-                    state.impatience.departed(Instant::now());
-                }
                 next
             };
             let waited = next.since.elapsed();
@@ -157,8 +186,8 @@ mod tests {
     use std::task::Poll;
 
     use super::*;
-    use crate::admission::Tenant;
     use crate::admission::window::{COST_MAX, COST_MIN};
+    use crate::admission::{Priority, Tenant};
 
     const MINUTE: Duration = Duration::from_secs(60);
 
@@ -166,9 +195,8 @@ mod tests {
         (Tenant::Server, Priority::Normal)
     }
 
-    /// Longer than anybody should wait.
     fn long_ago() -> Instant {
-        Instant::now().checked_sub(2 * QUEUE_DELAY_MAX).expect("the machine has run for some seconds")
+        Instant::now().checked_sub(Duration::from_secs(4)).expect("the machine has run for some seconds")
     }
 
     async fn next(limiter: &Arc<Limiter>, timeout: Duration) -> Option<Permit> {
@@ -228,15 +256,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_write_is_refused_before_its_timeout_once_others_have_given_up() {
+    async fn after_others_have_given_up_the_newest_goes_first_and_the_older_is_still_served() {
         let limiter = Arc::<Limiter>::default();
         let all = fill(&limiter).await;
-        for _ in 0..100 {
-            assert!(waits(next(&limiter, MINUTE)).await);
-        }
+        let mut older = pin!(limiter.acquire(COST_MAX, flow, MINUTE));
+        let mut newer = pin!(limiter.acquire(COST_MAX, flow, MINUTE));
+        assert!(waits(older.as_mut()).await && waits(newer.as_mut()).await);
+        // A departure in the future stays recent, however slowly the test runs.
+        limiter.lock().order.note_departure(Time(u64::MAX), MINUTE);
         drop(all);
-        let _all = fill(&limiter).await;
-        assert!(tokio::time::timeout(MINUTE, next(&limiter, 2 * MINUTE)).await.expect("a refusal").is_none());
+        assert!(waits(older.as_mut()).await);
+        assert!(newer.await.is_some());
+        assert!(older.await.is_some());
     }
 
     #[tokio::test]
@@ -275,14 +306,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_could_not_be_served_in_time_is_told_at_once() {
+    async fn a_long_wait_of_others_refuses_nobody() {
         let limiter = Arc::<Limiter>::default();
         let _all = fill(&limiter).await;
         let (value, _coming) = oneshot::channel();
         limiter.lock().queue.push(flow(), Waiter { since: long_ago(), cost: 1, value });
-        assert!(next(&limiter, MINUTE).await.is_none());
-        assert_eq!(limiter.refused.get(), 1);
-        let in_another_lane = limiter.acquire(1, || (Tenant::Server, Priority::High), MINUTE);
-        assert!(waits(in_another_lane).await);
+        assert!(waits(next(&limiter, MINUTE)).await);
+        assert_eq!(limiter.refused.get(), 0);
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - BoundedWait     A tenant with few writes waits for a bounded number of others' writes, however many they have queued.
-//! - EarlyRefusal    A write that could not be served in time is refused at once, and has no effect.
+//! - PatientIsServed Unless the queue is full, a write is refused only at its own deadline. It then has no effect.
 //! - WorkConserving  No write waits while there is room.
 
 mod fair_queue;

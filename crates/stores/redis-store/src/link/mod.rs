@@ -125,10 +125,10 @@ impl Link {
         self.route.look(|_| Some(())).is_some() && self.leader().is_none()
     }
 
-    /// Whether writes wait long for the replica in use.
+    /// Whether writes wait for the replica in use.
     pub fn is_congested(&self) -> bool {
         let is_congested = self.route.look(|replica| match replica {
-            Replica::Local(shard) => Some(shard.is_congested()),
+            Replica::Local(shard) => Some(shard.node().is_congested()),
             Replica::Remote(remote) => Some(remote.overdue.are_many()),
         });
         is_congested.unwrap_or(false)

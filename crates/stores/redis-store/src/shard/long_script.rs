@@ -1,4 +1,4 @@
-//! Runs a script that has outlasted its budget in the log, and makes other requests wait for it.
+//! Runs a script that has outlasted its budget in the log, and returns the requests that it has turned away to the queue.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,12 +14,11 @@ use tokio::time::{sleep, timeout};
 
 use super::{NO_TIMEOUT, RunError, Shard, TIMEOUT, unix_ms};
 
-const LEASE: Duration = Duration::from_millis(SCRIPT_LEASE_MS as u64);
+pub(crate) const LEASE: Duration = Duration::from_millis(SCRIPT_LEASE_MS as u64);
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(SCRIPT_LEASE_MS as u64 / 8);
 
-/// Between two looks at the hold.
-const PAUSE_MIN: Duration = Duration::from_millis(1);
-const PAUSE_MAX: Duration = Duration::from_millis(50);
+/// Between two looks at a hold, or at a proposal.
+const PAUSE: Duration = Duration::from_millis(50);
 
 /// Lua's parser and nested callbacks recurse.
 const STACK_BYTES: usize = 8 << 20;
@@ -59,14 +58,18 @@ impl Drop for Proposal<'_> {
 }
 
 /// Whether a request runs a script, or belongs to a long one.
-pub(super) fn has_script(request: &Request) -> bool {
+pub(crate) fn has_script(request: &Request) -> bool {
     let Request::Batch(batch) = request else { return matches!(request, Request::Script(_)) };
     batch.commands.cursor().has_script()
 }
 
 /// Proposes a request that [`has_script`]. Cancel safe.
-pub(super) async fn propose(shard: &Shard, request: &Request) -> Result<Outcome, RunError> {
-    let client = Merged::single();
+pub(super) async fn propose(
+    shard: &Shard,
+    request: &Request,
+    held_up_for: Option<Duration>,
+) -> Result<Outcome, RunError> {
+    let client = Merged { held_up_for, ..Merged::single() };
     let mut proposal = Proposal { shard, withdrawal: client.withdrawal.clone(), pending: None };
     let result =
         proposal.pending.insert(Box::pin(propose_slow(shard.clone(), request.clone(), client))).await;
@@ -74,16 +77,16 @@ pub(super) async fn propose(shard: &Shard, request: &Request) -> Result<Outcome,
     result
 }
 
-/// The time in which this replica applies entries does not count towards the timeout.
+/// The time in which this replica applies entries, or writes wait in its queue, does not count towards the timeout.
 async fn propose_slow(shard: Shard, request: Request, client: Merged) -> Result<Outcome, RunError> {
     let mut proposal = pin!(shard.propose_within(&request, Some(&client), NO_TIMEOUT));
     let mut idle = Duration::ZERO;
     while idle <= TIMEOUT {
-        if let Ok(result) = timeout(PAUSE_MAX, &mut proposal).await {
+        if let Ok(result) = timeout(PAUSE, &mut proposal).await {
             return result;
         }
-        if shard.reader().try_lock().is_some() {
-            idle += PAUSE_MAX;
+        if shard.reader().try_lock().is_some() && !shard.node().is_congested() {
+            idle += PAUSE;
         }
     }
     Err(RunError::Unknown)
@@ -100,10 +103,11 @@ pub(super) fn finish<'a>(
     mut outcome: Outcome,
 ) -> BoxFuture<'a, Result<Outcome, RunError>> {
     Box::pin(async move {
-        let started = Instant::now();
-        let _waiting = shard.0.held_up.add();
+        let mut held_up_since = None;
         while is_unfinished(&outcome) {
             if let Some(Refusal::LongScript(id)) = outcome.refusal.take() {
+                // The rest of the batch comes after all that this script holds up.
+                held_up_since = None;
                 // A task of its own, because a script goes on when its client leaves.
                 match tokio::spawn(run(shard.clone(), id)).await.map_err(|_| RunError::Unknown)?? {
                     Some(step) => outcome.append(step),
@@ -117,14 +121,15 @@ pub(super) fn finish<'a>(
                     }
                 }
             } else {
-                wait_for_hold(shard, matches!(request, Request::Batch(_)), started).await?;
+                let since = *held_up_since.get_or_insert_with(Instant::now);
+                pause_unless_queued(shard, matches!(request, Request::Batch(_)), since).await?;
             }
             let Request::Batch(batch) = request else {
-                outcome = shard.propose_once(request).await?;
+                outcome = shard.propose_once(request, held_up_since).await?;
                 continue;
             };
             let Some(rest) = batch.rest_after(&outcome) else { break };
-            match shard.propose_once(&Request::Batch(rest)).await {
+            match shard.propose_once(&Request::Batch(rest), held_up_since).await {
                 Ok(part) => outcome.append(part),
                 Err(error) => return Err(if outcome.ends.is_empty() { error } else { RunError::Unknown }),
             }
@@ -133,24 +138,20 @@ pub(super) fn finish<'a>(
     })
 }
 
-/// Waits until a request may get an answer. Only a batch can be answered with `BUSY`; others time out.
-async fn wait_for_hold(shard: &Shard, is_batch: bool, started: Instant) -> Result<(), RunError> {
-    // A hold that has lapsed already was slow to apply. Its replica gets one lease to renew it, before this request ends it.
-    let applied_late = shard.inspect(|state| state.hold()).await.filter(|hold| hold.lapses_ms < unix_ms());
-    let first_seen = Instant::now();
-    loop {
-        if !is_batch && started.elapsed() > TIMEOUT {
+/// The queue keeps a request until a script's hold ends or is overdue. It knows nothing of the other reasons for which one is turned away:
+/// an import, a fence, or an overdue hold, which answers only a batch with `BUSY`. Such a request is tried again after a pause.
+async fn pause_unless_queued(shard: &Shard, is_batch: bool, since: Instant) -> Result<(), RunError> {
+    let is_queued = match shard.inspect(|state| state.hold()).await {
+        Some(hold) => unix_ms() < hold.busy_ms.min(hold.lapses_ms),
+        None => is_batch,
+    };
+    if !is_queued {
+        if !is_batch && since.elapsed() > TIMEOUT {
             return Err(RunError::Unavailable("a long script or an import holds the shard".to_owned()));
         }
-        sleep((started.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX)).await;
-        let (hold, now_ms) = (shard.inspect(|state| state.hold()).await, unix_ms());
-        if hold.is_some() && hold == applied_late && first_seen.elapsed() < LEASE {
-            continue;
-        }
-        if hold.is_none_or(|hold| hold.lapses_ms < now_ms || (is_batch && hold.busy_ms <= now_ms)) {
-            return Ok(());
-        }
+        sleep(since.elapsed().clamp(PAUSE / 10, PAUSE)).await;
     }
+    Ok(())
 }
 
 /// Runs the script of the hold `id`, and logs its writes. `None` if it was interrupted, and had no effect.
@@ -159,7 +160,7 @@ async fn run(shard: Shard, id: u64) -> Result<Option<Outcome>, RunError> {
     let Some(ScriptRun { steps, mut outcome }) = supervise(&shard, id, script).await else { return Ok(None) };
     for step in steps {
         let is_last = step.is_last;
-        match shard.propose_once(&Request::Script(step)).await {
+        match shard.propose_once(&Request::Script(step), None).await {
             Ok(accepted) if accepted.refusal.is_none() => outcome.sequence = accepted.sequence,
             Err(RunError::Unknown) if is_last => return Err(RunError::Unknown),
             _ => return Ok(None),
@@ -178,7 +179,7 @@ async fn supervise(shard: &Shard, id: u64, script: LongScript) -> Option<ScriptR
     // The first renewal is due at once: the attempt in the log has used a part of the lease.
     let (mut renew_at, mut has_warned) = (Instant::now(), false);
     loop {
-        if let Ok(run) = timeout(PAUSE_MAX, &mut result).await {
+        if let Ok(run) = timeout(PAUSE, &mut result).await {
             return run.ok();
         }
         let hold = shard.inspect(|state| state.hold()).await.filter(|hold| hold.id == id)?;
@@ -189,7 +190,10 @@ async fn supervise(shard: &Shard, id: u64, script: LongScript) -> Option<ScriptR
         }
         if renew_at <= Instant::now() {
             renew_at = Instant::now() + RENEWAL_INTERVAL;
-            shard.propose_once(&Request::Script(ScriptStep { id, ..ScriptStep::default() })).await.ok()?;
+            shard
+                .propose_once(&Request::Script(ScriptStep { id, ..ScriptStep::default() }), None)
+                .await
+                .ok()?;
         }
     }
 }

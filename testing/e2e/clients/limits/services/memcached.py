@@ -68,7 +68,7 @@ def size(cluster):
 def overload(cluster):
     """Each job prepends its number to a large item, which copies the item."""
     client = enlarge(cluster, "jobs", b" " * JOURNAL_BYTES)
-    crowd = Crowd(cluster.ports("memcached"), lambda job: b"prepend jobs 0 0 8\r\n%8d\r\n" % job, rb"STORED", refusal=rb"SERVER_ERROR (too many requests|no leader)")
+    crowd = Crowd(cluster.ports("memcached"), lambda job: b"prepend jobs 0 0 8\r\n%8d\r\n" % job, rb"STORED", refusal=rb"SERVER_ERROR no leader")
     assert client.add("bystander", b"", BYSTANDER_TTL)
     with bystander("lock", lambda: client.touch("bystander", BYSTANDER_TTL), OUTAGES):
         crowd.run()

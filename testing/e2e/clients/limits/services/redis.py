@@ -81,7 +81,7 @@ def overload(cluster):
     def request(job):
         return f"eval \"local s = 0 for i = 1, {SCRIPT_ROUNDS} do s = s + i end return redis.call('sadd', 'jobs', ARGV[1])\" 0 {job}\r\n".encode()
 
-    crowd = Crowd(cluster.ports("redis"), request, rb":", refusal=rb"-CLUSTERDOWN")
+    crowd = Crowd(cluster.ports("redis"), request, rb":", refusal=rb"-CLUSTERDOWN.*no leader")
     lock = connect(cluster.members[0]).lock("bystander", timeout=BYSTANDER_TTL, thread_local=False)
     assert insist(lock.acquire, OUTAGES)
     with bystander("lock", lock.reacquire, OUTAGES):

@@ -1,0 +1,233 @@
+//! The queue in front of a model of one log. `althing sim --protocol queue` has several members, and faults.
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use types::{Rng, Time};
+
+use crate::windows::{BYTES_MIN, REQUESTS_MIN};
+use crate::{Arrival, Client, Hold, Log, Pass, Verdict, WriteQueue};
+
+const LAG_MAX: Duration = Duration::from_millis(100);
+const FOR_EVER: u64 = u64::MAX;
+const LOAD_MS: u64 = 20_000;
+
+/// Applying limits it to 250 writes a second.
+const COSTLY: Shard = Shard { bytes: 100, send_ms: 0, sync_ms: 2, apply_ms: 4 };
+/// Its links limit it to 62 writes a second.
+const LARGE: Shard = Shard { bytes: 500_000, send_ms: 16, sync_ms: 2, apply_ms: 0 };
+
+#[test]
+fn at_two_and_three_times_the_capacity_most_work_is_useful_and_none_is_left_over() {
+    for (shard, cost_ms) in [(COSTLY, COSTLY.apply_ms), (LARGE, LARGE.send_ms)] {
+        for times in [2, 3] {
+            let run = shard.run(&mut |ms, _| vec![500; if ms % cost_ms == 0 { times } else { 0 }]);
+            assert!(run.useful * cost_ms > LOAD_MS * 85 / 100, "{shard:?} at {times}: {run:?}");
+            assert!(run.ended_ms < LOAD_MS + 1_000, "{shard:?} at {times}: {run:?}");
+        }
+    }
+}
+
+#[test]
+fn clients_that_wait_are_served_soon_amid_any_mix_of_clients_that_leave() {
+    for seed in 0..20 {
+        let rng = &mut Rng::new(seed);
+        let (shard, cost_ms) = [(COSTLY, COSTLY.apply_ms), (LARGE, LARGE.send_ms)][seed as usize % 2];
+        let (patient, load_percent, patience_ms) =
+            (rng.between(1, 60), rng.between(0, 400), rng.between(50, 1_000));
+        let run = shard.run(&mut |ms, answered| {
+            // They begin one after another, and each writes again when it is answered.
+            let mut arrivals = vec![FOR_EVER; answered + usize::from(ms % 50 == 0 && ms / 50 < patient)];
+            arrivals.extend((rng.below(100 * cost_ms) < load_percent).then_some(patience_ms));
+            arrivals
+        });
+        assert!(run.patient_wait_ms_max < 4_000, "seed {seed}: {run:?}");
+    }
+}
+
+#[test]
+fn a_slow_disk_does_not_shrink_the_window_of_bytes() {
+    let shard = Shard { bytes: 100_000, send_ms: 0, sync_ms: 500, apply_ms: 0 };
+    let run = shard.run(&mut |ms, answered| vec![FOR_EVER; if ms == 0 { 100 } else { answered }]);
+    assert!(run.useful > 100 * LOAD_MS / shard.sync_ms * 6 / 10, "{run:?}");
+}
+
+#[test]
+fn a_stall_drops_only_the_writes_of_clients_that_have_left() {
+    let clock = Cell::new(1_000);
+    let mut queue = WriteQueue::new(LAG_MAX);
+    (0..200).for_each(|number| push(&mut queue, &clock, if number < 10 { 1_200 } else { FOR_EVER }, |_| {}));
+    clock.set(5_000);
+    let stalled = Log { unapplied_since: Some(at(0)), ..log(REQUESTS_MIN) };
+    assert_eq!(count(&queue.poll(at(5_000), &stalled)), (0, 10));
+    assert_eq!(queue.len(), 190);
+}
+
+#[test]
+fn each_pass_through_late_entries_admits_a_few_writes() {
+    let clock = Cell::new(1_000);
+    let mut queue = WriteQueue::new(LAG_MAX);
+    (0..100).for_each(|_| push(&mut queue, &clock, FOR_EVER, |_| {}));
+    let mut admitted =
+        |now, oldest| count(&queue.poll(at(now), &Log { unapplied_since: Some(at(oldest)), ..log(0) })).0;
+    assert_eq!(
+        [admitted(1_000, 0), admitted(1_500, 500), admitted(2_001, 1_001)],
+        [REQUESTS_MIN, 0, REQUESTS_MIN]
+    );
+}
+
+#[test]
+fn a_renewal_gets_the_next_window_amid_a_flood_of_any_number_of_kinds() {
+    const RENEWAL: u64 = FOR_EVER - 1;
+    let clock = Cell::new(1_000);
+    let mut queue = WriteQueue::new(LAG_MAX);
+    push(&mut queue, &clock, FOR_EVER, |_| {});
+    push(&mut queue, &clock, RENEWAL, |arrival| arrival.flow = 1);
+    (0..1_000).for_each(|flow| push(&mut queue, &clock, FOR_EVER, |arrival| arrival.flow = 2 * flow));
+    let verdicts = queue.poll(at(2_000), &Log { unapplied_since: Some(at(0)), ..log(0) });
+    assert!(verdicts.iter().any(|it| matches!(it, Verdict::Admitted(it, _) if it.leaves_ms == RENEWAL)));
+}
+
+#[test]
+fn after_a_hold_the_plain_writes_go_first_and_then_one_script() {
+    let clock = Cell::new(1_000);
+    let mut queue = WriteQueue::new(LAG_MAX);
+    (0..3).for_each(|_| push(&mut queue, &clock, FOR_EVER, |arrival| arrival.may_hold = true));
+    (0..5).for_each(|_| push(&mut queue, &clock, FOR_EVER, |_| {}));
+    let mut scripts = |hold| {
+        let verdicts = queue.poll(at(1_000), &Log { hold, ..log(0) });
+        Vec::from_iter(verdicts.iter().map(|it| matches!(it, Verdict::Admitted(_, Some(_)))))
+    };
+    let taken = Hold::Taken { id: 7, needs_claim: true };
+    assert_eq!(scripts(taken), [false], "one plain write claims the turn");
+    assert!(scripts(taken).is_empty());
+    assert_eq!(scripts(Hold::Free), [false, false, false, false, true]);
+    assert!(scripts(Hold::Free).is_empty());
+}
+
+#[test]
+fn large_writes_wait_for_memory_while_small_ones_pass_and_a_huge_one_goes_alone() {
+    let clock = Cell::new(1_000);
+    let mut queue = WriteQueue::new(LAG_MAX);
+    let short = Log { large_bytes_max: 0, ..log(0) };
+    assert!(queue.must_wait(at(1_000), BYTES_MIN, &short) && !queue.must_wait(at(1_000), 100, &short));
+    (0..2).for_each(|_| push(&mut queue, &clock, FOR_EVER, |arrival| arrival.bytes = 50 * BYTES_MIN));
+    push(&mut queue, &clock, FOR_EVER, |_| {});
+    assert!(matches!(queue.poll(at(1_000), &short)[..], [Verdict::Admitted(_, None)]));
+    let enough = Log { large_bytes_max: BYTES_MIN, ..log(0) };
+    assert!(matches!(queue.poll(at(1_000), &enough)[..], [Verdict::Admitted(_, Some(_))]));
+}
+
+struct Write<'a> {
+    clock: &'a Cell<u64>,
+    sent_ms: u64,
+    leaves_ms: u64,
+}
+
+impl Client for Write<'_> {
+    fn has_left(&self) -> bool {
+        self.leaves_ms <= self.clock.get()
+    }
+}
+
+/// Writes are sent one at a time, committed after a sync, and applied one at a time.
+#[derive(Clone, Copy, Debug)]
+struct Shard {
+    bytes: u64,
+    send_ms: u64,
+    sync_ms: u64,
+    apply_ms: u64,
+}
+
+#[derive(Debug, Default)]
+struct Run {
+    useful: u64,
+    patient_wait_ms_max: u64,
+    ended_ms: u64,
+}
+
+impl Shard {
+    /// `arrivals` is given the time and how many patient writes were just answered. It returns the patience of each new write.
+    fn run(self, arrivals: &mut dyn FnMut(u64, usize) -> Vec<u64>) -> Run {
+        let clock = Cell::new(0);
+        let mut queue = WriteQueue::new(LAG_MAX);
+        let mut entries = VecDeque::<(u64, Write<'_>, Option<Pass>)>::new();
+        let (mut run, mut sent_ms) = (Run::default(), 0);
+        for ms in 0..LOAD_MS + 10_000 {
+            clock.set(ms);
+            let mut answered = 0;
+            while entries
+                .front()
+                .is_some_and(|(committed, ..)| run.ended_ms.max(*committed) + self.apply_ms <= ms)
+            {
+                let (committed, write, pass) = entries.pop_front().unwrap();
+                queue.handle_applied(Duration::from_millis(ms - committed));
+                pass.into_iter().for_each(|pass| queue.handle_answered(at(ms), pass));
+                run.useful += u64::from(!write.has_left() && ms < LOAD_MS);
+                run.ended_ms = ms;
+                if write.leaves_ms == FOR_EVER {
+                    run.patient_wait_ms_max = run.patient_wait_ms_max.max(ms - write.sent_ms);
+                    answered += 1;
+                }
+            }
+            let oldest =
+                entries.front().map(|(committed, ..)| *committed).filter(|committed| *committed <= ms);
+            let mut state = Log { unapplied_since: oldest.map(at), ..log(entries.len()) };
+            let mut verdicts = Vec::new();
+            for patience_ms in if ms < LOAD_MS { arrivals(ms, answered) } else { Vec::new() } {
+                let leaves_ms = ms.saturating_add(patience_ms);
+                if queue.must_wait(at(ms), self.bytes, &state) {
+                    push(&mut queue, &clock, leaves_ms, |arrival| arrival.bytes = self.bytes);
+                } else {
+                    let write = Write { clock: &clock, sent_ms: ms, leaves_ms };
+                    verdicts.push(Verdict::Admitted(write, queue.pass(at(ms), self.bytes)));
+                    state.in_flight += 1;
+                }
+            }
+            if queue.is_engaged() {
+                verdicts.extend(queue.poll(at(ms), &state));
+            }
+            for verdict in verdicts {
+                match verdict {
+                    Verdict::Admitted(write, pass) => {
+                        assert!(!write.has_left(), "LeftIsNotBegun");
+                        sent_ms = ms.max(sent_ms) + self.send_ms;
+                        entries.push_back((sent_ms + self.sync_ms, write, pass));
+                    }
+                    Verdict::Dropped(write) => assert!(write.has_left(), "PatientIsServed"),
+                }
+            }
+        }
+        assert!(!queue.is_engaged() && entries.is_empty(), "{run:?}");
+        run
+    }
+}
+
+fn at(ms: u64) -> Time {
+    Time(0) + Duration::from_millis(ms)
+}
+
+fn log(in_flight: usize) -> Log {
+    Log { unapplied_since: None, in_flight, hold: Hold::Free, large_bytes_max: u64::MAX }
+}
+
+/// Adds a small plain write, unless `change` says otherwise.
+fn push<'a>(
+    queue: &mut WriteQueue<Write<'a>>,
+    clock: &'a Cell<u64>,
+    leaves_ms: u64,
+    change: impl FnOnce(&mut Arrival),
+) {
+    let now = at(clock.get());
+    let mut arrival =
+        Arrival { since: now, deadline: Time(u64::MAX), requests: 1, bytes: 100, flow: 0, may_hold: false };
+    change(&mut arrival);
+    queue.push(now, arrival, Write { clock, sent_ms: clock.get(), leaves_ms });
+}
+
+/// How many were admitted, and how many dropped.
+fn count(verdicts: &[Verdict<Write<'_>>]) -> (usize, usize) {
+    let admitted = verdicts.iter().filter(|it| matches!(it, Verdict::Admitted(..))).count();
+    (admitted, verdicts.len() - admitted)
+}
