@@ -3,14 +3,13 @@
 
 import argparse
 import signal
-import socket
 import subprocess
-import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager
 
 from following import Cluster, new_cluster
 from peers import Connection, server
+from relay import Relay
 from starter import wait_until
 
 # Parts of the commands that the import sends to its source.
@@ -22,29 +21,16 @@ class Import:
     """An import that reaches its source through a proxy, which can act before it passes a command on."""
 
     def __init__(self, cluster: Cluster, source: Connection, flags: tuple[str, ...]) -> None:
-        self.source_port, self.said = source.port, ""
+        self.said = ""
         self.hooks: list[tuple[bytes, Callable[[], object]]] = []
-        self.listener = socket.create_server(("127.0.0.1", 0))
-        threading.Thread(target=self.accept, daemon=True).start()
-        command = cluster.command("import", "--follow", "--skip-plan", *flags, f"redis://127.0.0.1:{self.listener.getsockname()[1]}")
+        self.proxy = Relay([source.port], self.run_hook)
+        command = cluster.command("import", "--follow", "--skip-plan", *flags, f"redis://127.0.0.1:{self.proxy.port}")
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
-    def accept(self) -> None:
-        with suppress(OSError):
-            while True:
-                near, far = self.listener.accept()[0], socket.create_connection(("127.0.0.1", self.source_port))
-                threading.Thread(target=self.relay, args=(near, far, self.hooks), daemon=True).start()
-                threading.Thread(target=self.relay, args=(far, near, []), daemon=True).start()
-
-    @staticmethod
-    def relay(sender: socket.socket, receiver: socket.socket, hooks: list[tuple[bytes, Callable[[], object]]]) -> None:
-        with suppress(OSError):
-            while data := sender.recv(65536):
-                if hooks and hooks[0][0] in data:
-                    hooks.pop(0)[1]()
-                receiver.sendall(data)
-        with suppress(OSError):
-            receiver.shutdown(socket.SHUT_RDWR)
+    def run_hook(self, data: bytes, is_request: bool) -> bytes:
+        if is_request and self.hooks and self.hooks[0][0] in data:
+            self.hooks.pop(0)[1]()
+        return data
 
     def await_words(self, words: str) -> None:
         while words not in self.said:
@@ -72,7 +58,7 @@ class Checks:
     @contextmanager
     def importing(self, *flags: str) -> Iterator[Import]:
         running = Import(self.cluster, self.source, flags)
-        with running.process, running.listener:
+        with running.process, closing(running.proxy):
             try:
                 yield running
             finally:
@@ -144,7 +130,7 @@ class Checks:
     def check_an_emptied_source_does_not_replace_the_copy(self) -> None:
         with self.importing() as it, server("redis", *FAST_SYNC) as restarted:
             it.await_words("\nlag ")
-            it.source_port = restarted.port
+            it.proxy.ports = [restarted.port]
             self.source.call("client kill type replica")
             it.await_words("the copy is kept")
             assert it.process.wait(120) == 1

@@ -4,16 +4,15 @@
 import os
 import re
 import signal
-import socket
 import subprocess
 import tempfile
-import threading
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 from following import Cluster, serves
 from peers import Connection
+from relay import Relay
 from starter import free_port, wait_until
 
 
@@ -27,23 +26,8 @@ HOSTED = without("SYNC", "PSYNC", "CONFIG", "DEBUG")
 @contextmanager
 def proxy(port: int, alter: Callable[[bytes], bytes]) -> Iterator[int]:
     """Yields the port of a proxy that passes all data through `alter`."""
-
-    def relay(sender: socket.socket, receiver: socket.socket) -> None:
-        with suppress(OSError):
-            while data := sender.recv(1 << 20):
-                receiver.sendall(alter(data))
-            receiver.shutdown(socket.SHUT_RDWR)
-
-    def accept() -> None:
-        with suppress(OSError):
-            while True:
-                ends = listener.accept()[0], socket.create_connection(("127.0.0.1", port))
-                for pair in (ends, ends[::-1]):
-                    threading.Thread(target=relay, args=pair, daemon=True).start()
-
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        threading.Thread(target=accept, daemon=True).start()
-        yield listener.getsockname()[1]
+    with closing(Relay([port], lambda data, _: alter(data))) as relay:
+        yield relay.port
 
 
 class Source:

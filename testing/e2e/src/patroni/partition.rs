@@ -25,7 +25,7 @@ pub(crate) fn run(althing: &Althing) -> anyhow::Result<()> {
     std::fs::write(&zoo_cfg, "tickTime=2000\nmaxSessionTimeout=120000\n")?;
     cluster.admin().run(&format!("keyspace update zookeeper --from-config {}", zoo_cfg.display()))?;
     let (direct, relayed) = (cluster.port("zookeeper", 0), free_ports(1)?[0].0);
-    let script = tools::scripts_dir().join("clients/zookeeper/relay.py");
+    let script = tools::scripts_dir().join("clients/relay.py");
     let relay =
         Process::start(Command::new("python3").arg(script).args([relayed.to_string(), direct.to_string()]))?;
     eventually(|| http::connect(("127.0.0.1", relayed)))?;

@@ -7,11 +7,13 @@ A cell has two locks. One has a healthy holder and a waiter. The holder of the o
 import json
 import os
 import signal
+import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
+from functools import cache
 from pathlib import Path
 from typing import Any
 from urllib.request import urlopen
@@ -19,7 +21,7 @@ from urllib.request import urlopen
 import pytest
 from libraries import LIBRARIES, driver_command
 from programs import PAUSE, Driver, lock, step
-from relay import Relay
+from relay import Filter, Relay
 from scenario import leads
 from starter import Member, wait_until
 
@@ -33,6 +35,22 @@ PROBE_SECONDS = 1.5
 # Far shorter than an outage, so that a wait which this limits fails.
 RETRY_SECONDS = 3
 CLIENTS = ["rust lock", "rust elect", "python lock", "go lock", "althing lock", "althing ticket", "althing elect"]
+
+
+class PeerLink(Relay):
+    """The way to a member's peer port, which can be cut."""
+
+    def __init__(self, port: int) -> None:
+        # Connections from these processes carry nothing.
+        self.blocked_pids: list[int] = []
+        super().__init__([port])
+
+    def filter_for(self, client_port: int) -> Filter:
+        @cache
+        def owner() -> str:
+            return subprocess.check_output(["ss", "-Htnp", f"sport = :{client_port} and dport = :{self.port}"], text=True)
+
+        return lambda data, _: b"" if any(f"pid={pid}," in owner() for pid in self.blocked_pids) else data
 
 
 class Cell:
@@ -86,7 +104,7 @@ class Matrix(ExitStack):
     def start(self, victim: str) -> None:
         self._start_members()
         self.victim, *self.others = sorted(self.members, key=leads, reverse=victim == "leader")
-        self.balancer = self.enter_context(closing(Relay(self.victim.client_port)))
+        self.balancer = self.enter_context(closing(Relay([self.victim.client_port])))
         addresses = [[it.url for it in (self.victim, *self.others)], [self.balancer.url]]
         self.cells = [Cell(self, client, urls) for client in CLIENTS for urls in addresses]
         # The holder that dies is this process, which stops renewing its lease.
@@ -141,7 +159,7 @@ class Matrix(ExitStack):
             pytest.fail("these claims are false:\n" + "\n".join(self.failures))
 
     def _start_members(self) -> None:
-        self.links = {it: self.enter_context(closing(Relay(int(it.peer_url.rpartition(":")[2])))) for it in self.members}
+        self.links = {it: self.enter_context(closing(PeerLink(int(it.peer_url.rpartition(":")[2])))) for it in self.members}
         peers = ",".join(f"{member.name}={link.url}" for member, link in self.links.items())
         for member, link in self.links.items():
             member.serve.remove(f"--initial-advertise-peer-urls={member.peer_url}")
