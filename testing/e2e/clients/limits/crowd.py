@@ -26,6 +26,8 @@ RAMP_SECONDS_MAX = 60
 FIRST_RATE = 10
 # Each job has a descriptor for a few seconds.
 RATE_MAX = 3_000
+# Of the rate without overload, the part that must still be acknowledged during it. The crowd's retries take CPU time from the members.
+USEFUL_SHARE_MIN = 0.3
 HTTP_OK = rb"HTTP/1.1 200"
 
 
@@ -44,6 +46,8 @@ class Crowd:
     # The outcomes in the current second, and in all overloaded seconds.
     recent: Counter[str] = field(default_factory=Counter)
     overloaded: Counter[str] = field(default_factory=Counter)
+    # The most jobs that were acknowledged in one second before the overload.
+    unloaded_rate: int = 0
 
     def run(self) -> None:
         asyncio.run(self.overload())
@@ -59,9 +63,12 @@ class Crowd:
         say(f"{len(effects)} of {len(self.jobs)} jobs had an effect: all that were acknowledged, and none that was refused")
         useful = sum("acknowledged" in self.jobs[job] for job in effects)
         say(f"{useful} of those were acknowledged")
-        assert 3 * useful > len(effects) or not self.refusal, "most work was done for clients that had left"
-        assert self.overloaded["acknowledged"], "nothing was served during the overload"
-        assert self.overloaded["refused"] or not self.refusal, "nothing was shed"
+        assert self.unloaded_rate, "nothing was served before the overload"
+        share = self.overloaded["acknowledged"] / OVERLOAD_SECONDS / self.unloaded_rate
+        # `cargo xtask evidence` records this line.
+        print(f"useful share: {share:.2f}")
+        assert share >= USEFUL_SHARE_MIN, f"the overload left too little of {self.unloaded_rate} jobs a second"
+        assert 3 * useful > len(effects), "most work was done for clients that had left"
 
     async def overload(self) -> None:
         """Raises the rate after each second in which most attempts succeeded, until most have failed in enough seconds."""
@@ -77,6 +84,8 @@ class Crowd:
                 if 2 * self.recent["acknowledged"] < self.recent.total():
                     overloaded.append(self.recent)
                 elif self.recent:
+                    if not overloaded:
+                        self.unloaded_rate = max(self.unloaded_rate, self.recent["acknowledged"])
                     rate = min(RATE_MAX, rate * 4 // 3)
                 if len(overloaded) == OVERLOAD_SECONDS:
                     break
