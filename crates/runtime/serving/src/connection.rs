@@ -243,7 +243,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn any_protocol_is_served_counted_and_allowed_to_finish() {
         const MINUTE: Duration = Duration::from_secs(60);
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -180,7 +180,7 @@ mod tests {
 
     use super::*;
 
-    #[sim_test::test(multi_thread)]
+    #[sim_test::test(multi_thread, real)] // A profiler needs signals and CPU time.
     async fn a_profile_names_what_was_busy() {
         let stop = Arc::new(AtomicBool::new(false));
         let busy = std::thread::Builder::new().name("busy".into()).spawn({

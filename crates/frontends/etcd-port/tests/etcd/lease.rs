@@ -102,7 +102,12 @@ async fn a_lease_that_nobody_renews_takes_its_keys_away() {
     let mut lease = LeaseClient::new(server.channel.clone());
     lease.lease_grant(grant(7, 1)).await.unwrap();
     server.kv.put(pb::PutRequest { lease: 7, ..put("k", "v") }).await.unwrap();
-    within(async { while server.get("k").await.count > 0 {} }).await;
+    within(async {
+        while server.get("k").await.count > 0 {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await;
     let all = lease.lease_leases(pb::LeaseLeasesRequest {}).await.unwrap().into_inner();
     assert_eq!(all.leases, []);
 }

@@ -47,7 +47,12 @@ async fn a_full_store_refuses_what_needs_space_and_says_so() {
     let revision = revision(&server.kv.delete_range(delete).await.unwrap().into_inner().header);
     server.kv.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
     // Nothing else needs to be written for the space to be freed.
-    within(async { while server.kv.put(put("k", "small")).await.is_err() {} }).await;
+    within(async {
+        while server.kv.put(put("k", "small")).await.is_err() {
+            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+        }
+    })
+    .await;
 }
 
 /// As etcd 3.5 answers, but for reads, which it goes on to serve.

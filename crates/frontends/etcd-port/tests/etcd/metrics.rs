@@ -51,7 +51,7 @@ async fn page() -> String {
     http_get(member.address, "/metrics").await
 }
 
-#[sim_test::test(multi_thread)]
+#[sim_test::test(multi_thread, real)] // The metrics of the process come from `/proc`.
 #[cfg_attr(not(target_os = "linux"), ignore = "only Linux measures processes")]
 async fn dashboard_and_alerts_read_metrics_that_are_there() {
     let page = page().await;

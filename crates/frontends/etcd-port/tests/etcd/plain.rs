@@ -280,7 +280,7 @@ async fn garbage_closes_its_own_connection_and_harms_no_other() {
 }
 
 /// `etcd-metrics.md`: the names that etcd's dashboards and alerts read.
-#[sim_test::test]
+#[sim_test::test(real)] // The metrics of the process come from `/proc`.
 async fn metrics_have_etcds_names_and_count_what_happened() {
     let mut server = TestServer::start().await;
     server.put("k", "v").await;

@@ -151,7 +151,12 @@ async fn a_store_that_restarts_full_is_full_until_it_is_compacted() {
     let revision = delete_all(&server).await;
     server.stop().await;
     let server = start(directory.path(), &urls).await.remove(0);
-    within(async { while alarms(&server).await.is_empty() {} }).await;
+    within(async {
+        while alarms(&server).await.is_empty() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    })
+    .await;
     assert_full(&server).await;
     compact(&server, revision).await;
     put(&server, 0).await.unwrap();

@@ -31,7 +31,12 @@ fn leader_of() -> election::LeaderRequest {
 
 /// Waits until as many keys exist: until so many stand in line.
 async fn in_line(server: &mut TestServer, count: i64) {
-    within(async { while server.range(everything()).await.unwrap().count != count {} }).await;
+    within(async {
+        while server.range(everything()).await.unwrap().count != count {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    })
+    .await;
 }
 
 #[sim_test::test]

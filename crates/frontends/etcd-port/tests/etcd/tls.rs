@@ -106,6 +106,8 @@ async fn certificates_are_renewed_under_load() {
         comes.put(put("k", "new")).await.unwrap();
         stays.put(put("k", "old")).await.unwrap();
         connections += 1;
+        // Handshakes take no simulated time.
+        tokio::time::sleep(Duration::from_millis(20)).await;
     }
     assert!(renewed && connections > 10, "{connections}");
 }

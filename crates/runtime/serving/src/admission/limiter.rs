@@ -220,7 +220,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn who_waits_gets_the_room_that_others_leave() {
         let limiter = Arc::<Limiter>::default();
         let all = fill(&limiter).await;
@@ -238,7 +238,7 @@ mod tests {
         assert_eq!((limiter.waiting(), limiter.lock().in_flight, limiter.refused.get()), (0, 0, 0));
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn who_goes_away_leaves_no_gap() {
         let limiter = Arc::<Limiter>::default();
         let all = fill(&limiter).await;
@@ -255,7 +255,7 @@ mod tests {
         assert_eq!((limiter.waiting(), limiter.lock().in_flight), (0, 0));
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn after_others_have_given_up_the_newest_goes_first_and_the_older_is_still_served() {
         let limiter = Arc::<Limiter>::default();
         let all = fill(&limiter).await;
@@ -270,7 +270,7 @@ mod tests {
         assert!(older.await.is_some());
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn who_comes_to_a_crowd_is_served_before_more_of_it() {
         let limiter = Arc::<Limiter>::default();
         let crowd = || (Tenant::User("crowd".into()), Priority::Normal);
@@ -290,7 +290,7 @@ mod tests {
         assert!(modest.await.expect("no panic"));
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn what_others_made_slow_is_no_reason_for_more_at_a_time() {
         let limiter = Arc::<Limiter>::default();
         let mut first = next(&limiter, MINUTE).await.expect("there is room");
@@ -305,7 +305,7 @@ mod tests {
         assert_ne!(limiter.lock().window, Window::default());
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_long_wait_of_others_refuses_nobody() {
         let limiter = Arc::<Limiter>::default();
         let _all = fill(&limiter).await;

@@ -134,7 +134,7 @@ mod tests {
     use super::*;
     use crate::Tasks;
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_long_queue_drops_a_request_only_if_its_client_has_waited_before_it_closed() {
         let mut check = HangupCheck::new(&Tasks::default().lifecycle(), Abandonment::default());
         for (open_checks, is_dropped) in [(0, false), (SILENT_CHECKS_MIN, true)] {
@@ -157,7 +157,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_closed_stream_abandons_its_request_only_without_a_leader() {
         let (mut stream, mut input) = (&b"next"[..], Vec::new());
         let mut check = HangupCheck::new(&Tasks::default().lifecycle(), Abandonment::default());
@@ -170,7 +170,7 @@ mod tests {
         assert_eq!(input, b"next");
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_closed_stream_abandons_its_requests_after_a_pause() {
         let lifecycle = Tasks::default().lifecycle();
         let mut check = HangupCheck::new(&lifecycle, Abandonment::default());
@@ -189,7 +189,7 @@ mod tests {
         assert!(!check.left_during_pause(&mut open, &mut input).await);
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_timer_outlives_its_request_only_on_a_busy_connection() {
         // A time in the future stays recent, however slowly the test runs.
         let (old, recent) = (Instant::now() - BUSY_GAP, Instant::now() + Duration::from_secs(1_000));
