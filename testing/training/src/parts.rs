@@ -52,7 +52,7 @@ const LOADS: [(&str, &str, Connect, f64); 14] = [
 ];
 
 /// The scenarios of `althing sim`, and their numbers of seeds. The simulator never waits, so more would outweigh the server.
-const SIMULATIONS: [(&str, u32); 16] = [
+const SIMULATIONS: [(&str, u32); 17] = [
     ("raft", 10),
     ("zab", 4),
     ("vsr", 4),
