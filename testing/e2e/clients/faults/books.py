@@ -5,10 +5,11 @@ An application prints one line for each event:
 
 | line | meaning |
 |---|---|
-| `sent N` | The server has acknowledged the job N. There is one producer, and its numbers rise |
-| `got N` | A worker has received the job N |
+| `sent N` | The server has acknowledged the job N, or the client has asked for no reply. There is one producer, and its numbers rise |
+| `got N [SERVER]` | A worker has received the job N. If jobs take the servers in turn, each server must make progress |
 | `counted KEY N` | An increment has returned N. Each counter has one client, which repeats an increment that has failed |
 | `holds TENURE` | The holder of a lock works. Each acquisition has another name |
+| `lost TENURE` | The holder of a lock has been told that it has expired |
 | `error TEXT` | The library has reported an error to the application |
 """
 
@@ -32,11 +33,12 @@ class Cell(TypedDict):
 
 
 def progress(events: Sequence[Event]) -> dict[str, list[float]]:
-    """When each counter advanced, or the one queue or lock."""
+    """When each counter or server advanced, or the one queue or lock."""
     times: dict[str, list[float]] = {}
     for at, (kind, *words) in events:
-        if kind in ("got", "counted", "holds"):
-            times.setdefault(words[0] if kind == "counted" else "", []).append(at)
+        names = {"got": words[1:], "counted": words[:1], "holds": []}
+        if kind in names:
+            times.setdefault("".join(names[kind]), []).append(at)
     return times
 
 
@@ -51,7 +53,7 @@ def audit(events: Sequence[Event], start: float, healed: float, end: float) -> C
     def lines(kind: str) -> list[list[str]]:
         return [words[1:] for _, words in events if words[0] == kind]
 
-    received = Counter(int(job) for (job,) in lines("got"))
+    received = Counter(int(job) for job, *_ in lines("got"))
     # The queue keeps its order, so a job is lost once a later one has arrived. The jobs after the faults may still be on their way.
     last = max(received, default=0)
     lost = sum(words[0] == "sent" and at < healed and int(words[1]) < last and int(words[1]) not in received for at, words in events)
@@ -64,6 +66,7 @@ def audit(events: Sequence[Event], start: float, healed: float, end: float) -> C
         doubled += max(0, step - 1)
         values[key] = int(value)
 
+    lost += len(lines("lost"))
     tenures = [tenure for (tenure,) in lines("holds")]
     order = {tenure: number for number, tenure in enumerate(dict.fromkeys(tenures))}
     doubled += len({later for earlier, later in pairwise(tenures) if order[later] < order[earlier]})

@@ -1,5 +1,5 @@
 # mypy: disallow-untyped-defs
-"""Applications on stock clients keep books while each machine in turn is restarted, killed, frozen and cut off.
+"""Applications on stock clients keep books while Althing, and the systems that it replaces, go through the same faults.
 
 It runs as root in network and PID namespaces of its own, so every process that it starts ends with it.
 """
@@ -13,40 +13,32 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable
+import traceback
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
 import books
 import page
-import promises
+import verdicts
+from rows import Row, all_rows
 from starter import wait_until
-from systems import Althing, Command, Etcd, Machine, System, Valkey
+from systems import SYSTEMS, Althing, System, compile_slow_disk
+from troubles import COLUMNS
 
-HERE = Path(__file__).parent
 # How long applications get to resume once the system is healthy again.
 RESUME_SECONDS = 20
-
-
-@dataclass(frozen=True)
-class Row:
-    client: str
-    job: str
-    # It gets one more argument, a name for its keys.
-    command: Command
 
 
 class Application:
     """A running program, and the events that it has printed."""
 
-    def __init__(self, row: Row, key: str, log_path: Path) -> None:
+    def __init__(self, row: Row, system: System, key: str) -> None:
         self.row = row
         self.events: list[books.Event] = []
-        with log_path.open("a") as log:
-            self.process = subprocess.Popen([*row.command, key], stdout=subprocess.PIPE, stderr=log, text=True, start_new_session=True)
+        with (system.directory / "applications.log").open("a") as log:
+            command = [*row.command(system), key]
+            self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True, process_group=0)
         threading.Thread(target=self.record, daemon=True).start()
 
     def record(self) -> None:
@@ -62,55 +54,17 @@ class Application:
         self.process.wait()
 
 
-def restart(system: System, machine: Machine) -> None:
-    machine.stop(signal.SIGTERM)
-    machine.start(system.commands(machine))
-
-
-def kill(system: System, machine: Machine) -> None:
-    machine.stop(signal.SIGKILL)
-    time.sleep(10)
-    machine.start(system.commands(machine))
-
-
-def freeze(_: System, machine: Machine) -> None:
-    machine.send(signal.SIGSTOP)
-    time.sleep(20)
-    machine.send(signal.SIGCONT)
-
-
-def partition(system: System, machine: Machine) -> None:
-    """It outlasts a session of `consul lock`, which expires after 30 s."""
-    others = [it for it in system.machines if it is not machine]
-    with ExitStack() as rules:
-        rules.enter_context(machine.dropping(others))
-        for other in others:
-            rules.enter_context(other.dropping([machine]))
-        time.sleep(40)
-
-
-Fault = Callable[[System, Machine], None]
-# Each column's fault, and how often it hits every machine. A leader stays until it is hit, so every column hits one.
-COLUMNS: dict[str, tuple[Fault, int]] = {
-    promises.ROLLING_RESTART: (restart, 5),
-    "Kill": (kill, 1),
-    "Freeze": (freeze, 1),
-    "Partition": (partition, 1),
-}
-
-
-def run_column(system: System, rows: list[Row], column: str) -> list[books.Cell]:
+def run_column(system: System, rows: list[Row], trouble: str) -> list[books.Cell]:
     """New applications run side by side, so that one that is stuck spoils only its own cell."""
-    fault, rounds = COLUMNS[column]
-    applications = [Application(row, f"{fault.__name__}{number}", system.directory / "applications.log") for number, row in enumerate(rows)]
+    applications = [Application(row, system, f"{trouble}{number}") for number, row in enumerate(rows)]
     for application in applications:
         wait_until(partial(application.works_since, 0), what=f"{application.row.client} works on {system.name}")
+    column = COLUMNS[trouble]
+    if column.preparation:
+        column.preparation(system)
     time.sleep(3)
     start = time.monotonic()
-    for machine in system.machines * rounds:
-        fault(system, machine)
-        system.await_health()
-        time.sleep(2)
+    column.trouble(system)
     healed = time.monotonic()
     for _ in range(RESUME_SECONDS):
         time.sleep(1)
@@ -123,75 +77,75 @@ def run_column(system: System, rows: list[Row], column: str) -> list[books.Cell]
     return [books.audit(events, start, healed, end) for events in records]
 
 
-def run_system(system: System, rows: list[Row]) -> list[page.Result]:
-    results = [page.Result(client=row.client, job=row.job, server=system.name, cells={}, broken_promises=[]) for row in rows]
+def run_system(system: System, rows: list[Row], troubles: list[str]) -> list[verdicts.Result]:
+    rows = [it for it in rows if system.name in (Althing.name, it.original)]
+    results = [verdicts.Result(client=it.client, job=it.job, server=system.name, cells={}, broken_promises=[]) for it in rows]
     try:
         system.start()
-        for column in COLUMNS:
-            for result, cell in zip(results, run_column(system, rows, column), strict=True):
+        for trouble in troubles:
+            column = COLUMNS[trouble].title
+            for result, cell in zip(results, run_column(system, rows, trouble), strict=True):
                 result["cells"][column] = cell
-                if isinstance(system, Althing):
-                    result["broken_promises"] += promises.broken(result["client"], result["job"], column, cell)
-                print(f"{column}, {result['client']} on {system.name}: {cell}", flush=True)
+                print(f"{column}, {result['client']} on {system.name}: {cell}\n", end="", flush=True)
+        # The systems that take longer get the CPU.
+        for machine in system.machines:
+            machine.stop(signal.SIGKILL)
     except Exception:
+        # The other systems go on for minutes.
+        traceback.print_exc()
         for log in [*system.directory.glob("*.log"), *system.directory.glob("*/servers.log")]:
             print(f"the end of {log}:", *log.read_text().splitlines()[-15:], sep="\n", file=sys.stderr)
         raise
     return results
 
 
-def rows_of(system: System, flags: argparse.Namespace) -> list[Row]:
-    python = [sys.executable, "-B", str(HERE / "applications.py")]
-    services = [sys.executable, "-B", str(HERE / "services.py")]
-    node = ["node", str(HERE / "queues.js")]
-    sentinels = system.addresses(26379 if isinstance(system, Valkey) else 6379)
-    redis = [
-        Row("redis-py", "queue", [*python, "redis-py", sentinels]),
-        Row("ioredis", "queue", [*node, "ioredis", sentinels]),
-        Row("node-redis", "queue", [*node, "node-redis", sentinels]),
-    ]
-    etcd = [Row("etcd's Go client", "counters", [flags.etcd_counters, system.addresses(2379)])]
-    if not isinstance(system, Althing):
-        return redis if isinstance(system, Valkey) else etcd
-    return [
-        *redis,
-        Row("ioredis, with settings", "queue", [*node, "ioredis-with-settings", sentinels]),
-        Row("pymemcache", "counters", [*python, "pymemcache", system.addresses(11211)]),
-        Row("pymemcache, with settings", "counters", [*python, "pymemcache-with-settings", system.addresses(11211)]),
-        Row("kazoo", "counters", [*python, "kazoo", system.addresses(2181)]),
-        Row("Curator", "lock", ["java", "Mutex", system.addresses(2181)]),
-        *etcd,
-        Row("`consul lock`", "lock", ["bash", HERE / "consul_lock.sh", flags.consul]),
-        Row("py-consul", "counters", [*services, "py-consul", system.addresses(2379)]),
-        Row("urllib, through the gateway", "counters", [*services, "gateway", system.addresses(2379)]),
-        Row("`althing.lock`", "lock", [*services, "lock", system.addresses(2379)]),
-        Row("`althing.transact`", "transactions", [*services, "transact", system.addresses(2379)]),
-        Row("dtmcli", "sagas", [*services, "dtmcli", system.addresses(2379)]),
-    ]
+def parse_flags() -> tuple[argparse.Namespace, list[Row]]:
+    """Also returns the rows that the flags select."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    for program in (*(it.name.lower() for it in SYSTEMS), "etcd-counters"):
+        parser.add_argument(f"--{program}", type=Path, required=True)
+    parser.add_argument("--client", action="append", help="only the rows whose client or original has this text in its name")
+    parser.add_argument("--trouble", action="append", choices=COLUMNS, help="only this column")
+    parser.add_argument("--save", action="store_true", help="save the results, and write them into the manual")
+    flags = parser.parse_args()
+    if flags.save and (flags.client or flags.trouble):
+        parser.error("only the whole table can be saved")
+    rows = all_rows(flags.consul, flags.etcd_counters)
+    texts = flags.client or [""]
+    matches = {text: [it for it in rows if text.lower() in f"{it.client} {it.original or ''}".lower()] for text in texts}
+    if unknown := [text for text in texts if not matches[text]]:
+        parser.error(f"no row matches {unknown}; the clients are {[it.client for it in rows]}")
+    return flags, [row for row in rows if any(row in it for it in matches.values())]
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    for program in ("althing", "valkey", "etcd", "consul", "etcd-counters"):
-        parser.add_argument(f"--{program}", type=Path, required=True)
-    parser.add_argument("--save", action="store_true", help="save the results, and write them into the manual")
-    flags = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="althing-e2e-", ignore_cleanup_errors=True) as directory, ThreadPoolExecutor() as threads:
-        systems = [Althing(flags.althing, Path(directory)), Valkey(flags.valkey, Path(directory)), Etcd(flags.etcd, Path(directory))]
-        runs = threads.map(lambda it: run_system(it, rows_of(it, flags)), systems)
-        rows = [row for run in runs for row in run]
+    flags, rows = parse_flags()
+    needed = {Althing.name, *(it.original for it in rows)}
+    with (
+        tempfile.TemporaryDirectory(prefix="althing-e2e-", ignore_cleanup_errors=True) as directory,
+        ThreadPoolExecutor(len(SYSTEMS)) as threads,
+    ):
+        slow_disk = compile_slow_disk(Path(directory))
+        systems = [it(getattr(flags, it.name.lower()), Path(directory), slow_disk) for it in SYSTEMS if it.name in needed]
+        versions = [it.version() for it in systems]
+        runs = threads.map(lambda it: run_system(it, rows, flags.trouble or list(COLUMNS)), systems)
+        measured = [result for run in runs for result in run]
+    failures = []
+    for result in measured:
+        findings = [it for it in verdicts.judge(result, measured) if not it.exception]
+        result["broken_promises"] = [it.text for it in findings]
+        failures += [f"{result['client']}: {it.text}" for it in findings]
     results = page.Results(
         date=datetime.datetime.now(datetime.UTC).date().isoformat(),
-        versions=[it.version() for it in systems],
+        versions=versions,
         cores=len(os.sched_getaffinity(0)),
-        load_average=round(os.getloadavg()[1], 1),
-        rows=rows,
+        load_average=round(os.getloadavg()[2], 1),
+        rows=measured,
     )
-    print(page.table(results))
+    print(page.tables(results))
     if flags.save:
         page.save(results)
-    broken = {row["client"]: row["broken_promises"] for row in rows if row["broken_promises"]}
-    assert not broken, f"the manual promises more: {broken}"
+    assert not failures, "\n".join(["the manual promises more:", *failures])
 
 
 if __name__ == "__main__":

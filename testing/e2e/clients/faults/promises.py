@@ -1,10 +1,19 @@
 # mypy: disallow-untyped-defs
-"""What the manual promises an application under each fault."""
+"""What the manual promises an application under each fault, whatever the original does."""
 
 from books import Cell
 
-ROLLING_RESTART = "Rolling restart"
-# Each of the other faults hits every machine once.
+ROLLING_RESTART, KILL, FREEZE, PARTITION = FAULT_COLUMNS = ("Rolling restart", "Kill", "Freeze", "Partition")
+SLOW_SYNCS, SLOW_SYNCS_ONE_DEAD, PAUSE, SLOW_COMMAND, SLOW_SCRIPT, TIMEOUTS = TROUBLE_COLUMNS = (
+    "Syncs of 50 ms",
+    "Syncs of 1.5 s, one dead",
+    "Pause",
+    "Slow command",
+    "Slow script",
+    "Timeouts",
+)
+# In these columns a machine stops answering for good, or for longer than clients wait. Each hits every machine.
+OUTAGES = (KILL, FREEZE, PARTITION, SLOW_SYNCS_ONE_DEAD)
 FAULTS = 3
 WORKERS = 4
 COUNTERS = 3
@@ -12,15 +21,22 @@ COUNTERS = 3
 SLOW_TO_RESUME = "pymemcache"
 
 
-def allowance(job: str, column: str) -> tuple[int, int]:
+def allowance(job: str, column: str, cell: Cell) -> tuple[int, int]:
     """How much may be lost, and how much doubled. A fault can take the reply to one request of each connection."""
-    if column == ROLLING_RESTART:
-        return 0, 0
-    return {"queue": (FAULTS * WORKERS, FAULTS), "counters": (0, FAULTS * COUNTERS)}.get(job, (0, 0))
+    if column not in OUTAGES:
+        # A client whose own timeout is shorter than the trouble repeats a write that may have run.
+        return 0, cell["errors"] if job == "counters" and column != ROLLING_RESTART else 0
+    return {
+        "queue": (FAULTS * WORKERS, FAULTS),
+        "counters": (0, FAULTS * COUNTERS),
+        "lease": (FAULTS, 0),
+        # Nothing was acknowledged, so only the comparison with the original limits the loss.
+        "no reply": (cell["lost"], 0),
+    }.get(job, (0, 0))
 
 
 def broken(client: str, job: str, column: str, cell: Cell) -> list[str]:
-    lost, doubled = allowance(job, column)
+    lost, doubled = allowance(job, column, cell)
     complaints = [
         (cell["lost"] > lost, f"{cell['lost']} lost"),
         (cell["doubled"] > doubled, f"{cell['doubled']} doubled"),

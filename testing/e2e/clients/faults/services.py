@@ -16,14 +16,12 @@ from urllib.request import Request, urlopen
 
 from applications import repeat, say
 from promises import COUNTERS
+from systems import BACKEND_PORT
 
 sys.path.insert(0, str(Path(__file__).parents[4] / "clients/python/src"))
 
-# This machine, as the members reach it.
-OWN_ADDRESS = "10.0.1.254"
 
-
-def serve(answer: Callable[[str], object]) -> str:
+def serve(members: list[str], answer: Callable[[str], object], port: int = 0) -> str:
     """Returns the address of a service that answers each POST by its path."""
 
     class Handler(BaseHTTPRequestHandler):
@@ -35,9 +33,11 @@ def serve(answer: Callable[[str], object]) -> str:
             self.end_headers()
             self.wfile.write(body)
 
-    server = ThreadingHTTPServer((OWN_ADDRESS, 0), Handler)
+    # This machine, as the members reach it.
+    host = members[0].rpartition(".")[0] + ".254"
+    server = ThreadingHTTPServer((host, port), Handler)
     threading.Thread(target=server.serve_forever).start()
-    return f"{OWN_ADDRESS}:{server.server_port}"
+    return f"{host}:{server.server_port}"
 
 
 def lock(members: list[str], key: str) -> None:
@@ -91,7 +91,7 @@ def dtmcli(members: list[str], key: str) -> None:
     from dtmcli import saga, utils
 
     calls: queue.SimpleQueue[str] = queue.SimpleQueue()
-    service = serve(calls.put)
+    service = serve(members, calls.put)
     turns = itertools.cycle(members)
     finished = 0
 
@@ -128,7 +128,7 @@ def py_consul(_: list[str], key: str) -> None:
         repeat(partial(increment, Consul(), f"{key}-{number}"), 0.1)
 
 
-def gateway(members: list[str], key: str) -> None:
+def gateway(members: list[str], key: str, has_route: bool = False) -> None:
     """The backend has the counters. The clients take the members' gateways in turn."""
     counts: Counter[str] = Counter()
 
@@ -136,8 +136,9 @@ def gateway(members: list[str], key: str) -> None:
         counts[path] += 1
         return counts[path]
 
-    route = json.dumps({"host": key, "backends": serve(count)}).encode()
-    urlopen(Request(f"http://{members[0]}/althing/v1/routes/{key}", route, {"Content-Type": "application/json"}, method="PUT")).close()
+    route = json.dumps({"host": key, "backends": serve(members, count, BACKEND_PORT)}).encode()
+    if not has_route:
+        urlopen(Request(f"http://{members[0]}/althing/v1/routes/{key}", route, {"Content-Type": "application/json"}, method="PUT")).close()
     turns = itertools.cycle(it.split(":")[0] for it in members)
 
     def increment(name: int) -> None:
@@ -151,5 +152,6 @@ def gateway(members: list[str], key: str) -> None:
 if __name__ == "__main__":
     library, servers, key_name = sys.argv[1:]
     applications = {"lock": lock, "transact": transact, "dtmcli": dtmcli, "py-consul": py_consul, "gateway": gateway}
+    applications["nginx"] = partial(gateway, has_route=True)
     applications[library](servers.split(","), key_name)
     threading.Event().wait()

@@ -1,19 +1,26 @@
 # mypy: disallow-untyped-defs
-"""Althing, Valkey with Sentinel, and etcd, each on three machines. A machine is a network namespace on a bridge."""
+"""Althing and the systems that it replaces, each on three machines. A machine is a network namespace on a bridge."""
 
 import base64
+import json
 import os
+import re
 import signal
+import socket
 import subprocess
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
+from typing import ClassVar
+from urllib.request import urlopen
 
 from starter import wait_until
 
 Command = Sequence[str | Path]
+# Where the gateway's application has its backend, beside the clients.
+BACKEND_PORT = 8000
 
 
 def output(*command: str | Path) -> str:
@@ -21,22 +28,43 @@ def output(*command: str | Path) -> str:
 
 
 def await_true(condition: Callable[[], object], what: str) -> None:
-    """Asks seldom, since each question starts programs. A program that fails counts as "not yet"."""
+    """Asks seldom, since each question starts programs. A program or a connection that fails counts as "not yet"."""
     deadline = time.monotonic() + 150
+    failure = None
     while True:
-        with suppress(subprocess.CalledProcessError):
+        try:
             if condition():
                 return
-        assert time.monotonic() < deadline, f"waited in vain until {what}"
+        except subprocess.CalledProcessError as error:
+            failure = error.stdout
+        except OSError as error:
+            failure = error
+        assert time.monotonic() < deadline, f"waited in vain until {what}; the last failure was: {failure}"
         time.sleep(0.5)
 
 
+def reply_to(host: str, port: int, request: bytes) -> bytes:
+    """The request must make the server close the connection."""
+    with socket.create_connection((host, port), 5) as connection:
+        connection.sendall(request)
+        with connection.makefile("rb") as replies:
+            return replies.read()
+
+
+def compile_slow_disk(directory: Path) -> Path:
+    program = directory / "slow_disk"
+    subprocess.run(["cc", "-O2", "-Wall", "-Werror", "-pthread", "-o", program, Path(__file__).with_name("slow_disk.c")], check=True)
+    return program
+
+
 class Machine:
-    def __init__(self, directory: Path, subnet: int, number: int) -> None:
+    def __init__(self, directory: Path, slow_disk: Path, subnet: int, number: int) -> None:
+        self.slow_disk = slow_disk
         self.name = f"n{number}"
         self.address = f"10.0.{subnet}.{number}"
         self.directory = directory / self.name
         self.directory.mkdir()
+        self.sync_delay = self.directory / "sync-delay"
         self.processes: list[subprocess.Popen[bytes]] = []
         holder = subprocess.Popen(["unshare", "--net", "sleep", "infinity"])
         namespace = f"/proc/{holder.pid}/ns/net"
@@ -48,8 +76,9 @@ class Machine:
         output(*self.enter, "sh", "-ec", f"ip address add {self.address}/24 dev eth0; ip link set eth0 up; ip link set lo up")
 
     def start(self, commands: Sequence[Command]) -> None:
+        launcher: Command = [*self.enter, self.slow_disk, self.sync_delay]
         with (self.directory / "servers.log").open("a") as log:
-            self.processes = [subprocess.Popen([*self.enter, *it], cwd=self.directory, stdout=log, stderr=log) for it in commands]
+            self.processes = [subprocess.Popen([*launcher, *it], cwd=self.directory, stdout=log, stderr=log) for it in commands]
 
     def send(self, how: signal.Signals) -> None:
         for process in self.processes:
@@ -69,14 +98,28 @@ class Machine:
         yield
         output(*self.enter, "nft", "delete table ip fault")
 
+    @contextmanager
+    def delaying_syncs(self, milliseconds: int) -> Iterator[None]:
+        # `slow_disk` must not find the file empty.
+        draft = self.sync_delay.with_suffix(".new")
+        draft.write_text(str(milliseconds))
+        draft.rename(self.sync_delay)
+        yield
+        self.sync_delay.unlink()
+
 
 class System(ABC):
     """Clients run outside the machines, and reach all of them."""
 
     name: str
     subnet: int
+    # The protocols that have slow requests, and the ports where their clients begin.
+    NEIGHBOURS: ClassVar[dict[str, int]] = {}
+    SENTINEL_PORT: ClassVar[int]
+    # Where an agent beside the clients serves Consul's API.
+    AGENT: ClassVar[str]
 
-    def __init__(self, programs: Path, directory: Path) -> None:
+    def __init__(self, programs: Path, directory: Path, slow_disk: Path) -> None:
         self.programs = programs
         self.directory = directory / self.name
         self.directory.mkdir()
@@ -84,7 +127,7 @@ class System(ABC):
         bridge = f"bridge{self.subnet}"
         output("ip", "link", "add", "name", bridge, "up", "type", "bridge")
         output("ip", "address", "add", f"{self.client_address}/24", "dev", bridge)
-        self.machines = [Machine(self.directory, self.subnet, number) for number in (1, 2, 3)]
+        self.machines = [Machine(self.directory, slow_disk, self.subnet, number) for number in (1, 2, 3)]
 
     @abstractmethod
     def version(self) -> str: ...
@@ -102,6 +145,10 @@ class System(ABC):
             machine.start(self.commands(machine))
         self.await_health()
 
+    def victims(self) -> Iterator[Machine]:
+        """Each machine once. A leader stays until it is hit, so it is among them."""
+        return iter(self.machines)
+
     def addresses(self, port: int) -> str:
         return ",".join(f"{it.address}:{port}" for it in self.machines)
 
@@ -113,10 +160,14 @@ class System(ABC):
 
 
 class Althing(System):
-    """`programs` is the binary. An agent beside the clients serves Consul's API on its usual address."""
+    """`programs` is the binary."""
 
     name = "Althing"
     subnet = 1
+    SENTINEL_PORT = 6379
+    NEIGHBOURS: ClassVar[dict[str, int]] = {"Redis": SENTINEL_PORT, "etcd": 2379}
+    AGENT = "127.0.0.1:8500"
+    KEYSPACES = ("default", "system", "redis", "memcached", "zookeeper")
     PORTS = (("redis", 6379), ("memcached", 11211), ("zookeeper", 2181), ("gossip", 8301), ("gateway", 8080))
 
     def version(self) -> str:
@@ -142,12 +193,30 @@ class Althing(System):
 
         await_true(lambda: all(can_stop(it) for it in self.machines), "each member can stop")
 
+    def victims(self) -> Iterator[Machine]:
+        """Althing spreads its leaders anew after each fault, so one can evade a fixed order. This also hits each keyspace's leader."""
+
+        def leads(machine: Machine) -> set[str]:
+            with urlopen(f"http://{machine.address}:2379/metrics", timeout=60) as response:
+                return set(re.findall(r'^althing_group_is_leader{keyspace="(.*?)".*} 1$', response.read().decode(), re.MULTILINE))
+
+        machines, keyspaces = list(self.machines), set(self.KEYSPACES)
+        while machines or keyspaces:
+            led = {it: leads(it) & keyspaces for it in machines or self.machines}
+            victim = max(led, key=lambda it: len(led[it]))
+            assert machines or led[victim], f"nobody leads {keyspaces}"
+            yield victim
+            machines = [it for it in machines if it is not victim]
+            keyspaces -= led[victim]
+
 
 class Valkey(System):
     """Each machine has a server and a Sentinel. The master's name is that of Althing's keyspace."""
 
     name = "Valkey"
     subnet = 2
+    SENTINEL_PORT = 26379
+    NEIGHBOURS: ClassVar[dict[str, int]] = {"Redis": SENTINEL_PORT}
 
     def version(self) -> str:
         return "Valkey " + output(self.programs / "valkey-server", "--version").split("v=")[1].split()[0]
@@ -171,7 +240,7 @@ class Valkey(System):
 
         def is_whole() -> bool:
             has_replicas = any(ask(it, "info", "replication").count("state=online") == 2 for it in self.machines)
-            views = (ask(it, "-p", "26379", "info", "sentinel") for it in self.machines)
+            views = (ask(it, "-p", str(self.SENTINEL_PORT), "info", "sentinel") for it in self.machines)
             return has_replicas and all("status=ok" in it and "slaves=2,sentinels=3" in it and "tilt:0" in it for it in views)
 
         await_true(is_whole, "Valkey has a primary, two replicas and three Sentinels")
@@ -180,6 +249,7 @@ class Valkey(System):
 class Etcd(System):
     name = "etcd"
     subnet = 3
+    NEIGHBOURS: ClassVar[dict[str, int]] = {"etcd": 2379}
 
     def version(self) -> str:
         return "etcd " + output(self.programs / "etcd", "--version").split()[2]
@@ -190,3 +260,103 @@ class Etcd(System):
     def await_health(self) -> None:
         endpoints = f"--endpoints={self.addresses(2379)}"
         await_true(lambda: output(self.programs / "etcdctl", endpoints, "endpoint", "health"), "etcd is healthy")
+
+
+class ZooKeeper(System):
+    """`programs` is the directory of its jars. The settings are those of its sample configuration."""
+
+    name = "ZooKeeper"
+    subnet = 4
+
+    def java(self, main_class: str) -> list[str]:
+        # Jute comes first, because the other jar names the installed one, which is older.
+        jars = f"{self.programs}/zookeeper-jute.jar:{self.programs}/zookeeper.jar:/usr/share/java/slf4j-nop.jar"
+        return ["java", "-cp", jars, f"org.apache.zookeeper.{main_class}"]
+
+    def version(self) -> str:
+        return "ZooKeeper " + output(*self.java("version.VersionInfoMain")).split("version ")[1].split()[0]
+
+    def commands(self, machine: Machine) -> Sequence[Command]:
+        return [[*self.java("server.quorum.QuorumPeerMain"), "./zoo.cfg"]]
+
+    def start(self) -> None:
+        settings = ["tickTime=2000", "initLimit=10", "syncLimit=5", "clientPort=2181", "admin.enableServer=false"]
+        settings += [f"server.{number}={it.address}:2888:3888" for number, it in enumerate(self.machines, 1)]
+        for number, machine in enumerate(self.machines, 1):
+            (machine.directory / "myid").write_text(str(number))
+            (machine.directory / "zoo.cfg").write_text("\n".join([*settings, f"dataDir={machine.directory}"]))
+        super().start()
+
+    def await_health(self) -> None:
+        await_true(lambda: all(b"Mode: " in reply_to(it.address, 2181, b"srvr") for it in self.machines), "each ZooKeeper server serves")
+
+
+class Memcached(System):
+    """`programs` is the binary. The three servers know nothing of each other."""
+
+    name = "memcached"
+    subnet = 5
+
+    def version(self) -> str:
+        return output(self.programs, "--version").strip()
+
+    def commands(self, machine: Machine) -> Sequence[Command]:
+        return [[self.programs, "--user=root", f"--listen={machine.address}"]]
+
+    def await_health(self) -> None:
+        await_true(lambda: all(reply_to(it.address, 11211, b"version\r\nquit\r\n") for it in self.machines), "each memcached answers")
+
+
+class Consul(System):
+    """`programs` is the binary."""
+
+    name = "Consul"
+    subnet = 6
+    AGENT = f"10.0.{subnet}.254:8500"
+
+    def version(self) -> str:
+        return "Consul " + output(self.programs, "version").split()[1].removeprefix("v")
+
+    def agent(self, name: str, address: str) -> Command:
+        flags = [f"-node={name}", f"-bind={address}", f"-client={address}", "-data-dir=data", "-hcl=disable_update_check=true"]
+        return [self.programs, "agent", *flags, *(f"-retry-join={it.address}" for it in self.machines), "-retry-interval=1s"]
+
+    def commands(self, machine: Machine) -> Sequence[Command]:
+        return [[*self.agent(machine.name, machine.address), "-server", "-bootstrap-expect=3"]]
+
+    def start(self) -> None:
+        super().start()
+        with (self.directory / "agent.log").open("w") as log:
+            subprocess.Popen(self.agent("app", self.client_address), cwd=self.directory, stdout=log, stderr=log)
+
+    def await_health(self) -> None:
+        def tolerates_a_failure(machine: Machine) -> bool:
+            with urlopen(f"http://{machine.address}:8500/v1/operator/autopilot/health", timeout=5) as response:
+                return bool(json.load(response)["FailureTolerance"])
+
+        await_true(lambda: all(map(tolerates_a_failure, self.machines)), "Consul has three healthy voters")
+
+
+class Nginx(System):
+    """`programs` is the binary. It runs as one process, so that a signal hits all of it."""
+
+    name = "nginx"
+    subnet = 7
+
+    def version(self) -> str:
+        return "nginx " + output(self.programs, "-v").split("/")[1].split()[0]
+
+    def commands(self, machine: Machine) -> Sequence[Command]:
+        return [[self.programs, "-p", machine.directory, "-e", "stderr", "-c", self.directory / "nginx.conf"]]
+
+    def start(self) -> None:
+        locations = f"location / {{ proxy_pass http://{self.client_address}:{BACKEND_PORT}; }} location /health {{ return 200; }}"
+        http = f"http {{ access_log off; server {{ listen 8080; {locations} }} }}"
+        (self.directory / "nginx.conf").write_text(f"daemon off; master_process off; pid nginx.pid; events {{}} {http}")
+        super().start()
+
+    def await_health(self) -> None:
+        await_true(lambda: all(reply_to(it.address, 8080, b"GET /health HTTP/1.0\r\n\r\n") for it in self.machines), "each nginx answers")
+
+
+SYSTEMS = (Althing, Valkey, Etcd, ZooKeeper, Memcached, Consul, Nginx)

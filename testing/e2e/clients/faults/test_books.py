@@ -32,9 +32,15 @@ class Audit(unittest.TestCase):
         self.assert_books("holds a,holds a,holds b,holds c", lost=0, doubled=0)
         self.assert_books("holds a,holds b,holds a,holds b,holds a", lost=0, doubled=1)
 
+    def test_a_lock_that_expires_is_lost(self) -> None:
+        self.assert_books("holds a,lost a,holds b", lost=1, doubled=0)
+
     def test_one_stuck_counter_is_a_pause(self) -> None:
         cell = audited("counted a 1", "counted b 1", "error reset", "counted b 2", "counted b 3")
         self.assertEqual((cell["pause_seconds"], cell["has_resumed"], cell["errors"]), (4, False, 1))
+
+    def test_one_stuck_server_is_a_pause(self) -> None:
+        self.assertEqual(audited("got 1 a", "got 2 b", "got 3 a", "got 5 a", "got 4 b")["pause_seconds"], 3)
 
     def test_only_a_crash_excuses_a_repeat_and_nothing_excuses_a_lost_write(self) -> None:
         repeated, lost = audited("counted a 1", "counted a 3"), audited("counted a 1", "counted a 1")
@@ -43,6 +49,11 @@ class Audit(unittest.TestCase):
         self.assertEqual(broken("ours", "transactions", "Kill", repeated), ["Kill: 1 doubled"])
         self.assertEqual(broken("kazoo", "counters", "Freeze", lost), ["Freeze: 1 lost"])
         self.assertEqual(broken("dtmcli", "sagas", "Kill", audited("counted a 1", "error")), ["Kill: it has not resumed"])
+
+    def test_in_an_ordinary_trouble_only_the_clients_own_timeout_excuses_a_repeat(self) -> None:
+        self.assertEqual(broken("kazoo", "counters", "Pause", audited("counted a 1", "counted a 3")), ["Pause: 1 doubled"])
+        self.assertEqual(broken("kazoo", "counters", "Pause", audited("counted a 1", "error timeout", "counted a 3")), [])
+        self.assertEqual(broken("ours", "no reply", "Pause", audited("sent 1", "sent 2", "got 2")), ["Pause: 1 lost"])
 
 
 if __name__ == "__main__":

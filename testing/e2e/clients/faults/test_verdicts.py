@@ -1,0 +1,71 @@
+# mypy: disallow-untyped-defs
+"""The comparison with the original notices each kind of harm, and an exception covers only what it names."""
+
+import unittest
+from unittest.mock import patch
+
+import page
+import verdicts
+from books import Cell
+from promises import KILL, PARTITION, PAUSE, SLOW_SYNCS_ONE_DEAD
+from verdicts import Exemption, Result, judge
+
+QUORUM = Exemption("Q", {"errors": None, "pause_seconds": 10}, "It needs a majority", (PARTITION,), ("Valkey",), ("queue",))
+
+
+def cell(errors: int = 0, lost: int = 0, doubled: int = 0, pause: float = 0.1) -> Cell:
+    return Cell(done=100, lost=lost, doubled=doubled, errors=errors, first_errors=[], pause_seconds=pause, has_resumed=True)
+
+
+def row(server: str, column: str, measured: Cell, client: str = "redis-py") -> Result:
+    return Result(client=client, job="queue", server=server, cells={column: measured}, broken_promises=[])
+
+
+def failures(column: str, ours: Cell, theirs: Cell, original: str = "Valkey") -> list[str]:
+    rows = [row("Althing", column, ours), row(original, column, theirs)]
+    return [it.text for it in judge(rows[0], rows) if not it.exception]
+
+
+@patch.object(verdicts, "EXCEPTIONS", (QUORUM,))
+class Verdicts(unittest.TestCase):
+    def test_harm_fails_only_if_the_original_does_none_of_its_kind(self) -> None:
+        self.assertEqual(failures(KILL, cell(errors=2), cell()), ["Kill: 2 errors, and 0 on Valkey"])
+        self.assertEqual(failures(KILL, cell(lost=1), cell(errors=9)), ["Kill: 1 lost, and 0 on Valkey"])
+        self.assertEqual(failures(KILL, cell(doubled=1), cell(lost=9)), ["Kill: 1 doubled, and 0 on Valkey"])
+        self.assertEqual(failures(KILL, cell(errors=9, lost=2), cell(errors=1, lost=1)), [])
+        self.assertEqual(failures(KILL, cell(), cell(errors=1, lost=1, doubled=1, pause=30)), [])
+
+    def test_a_pause_may_be_twice_the_originals_plus_two_seconds(self) -> None:
+        self.assertEqual(failures(PAUSE, cell(pause=8), cell(pause=3)), [])
+        self.assertEqual(failures(PAUSE, cell(pause=8.1), cell(pause=3)), ["Pause: a pause of 8.1 s, and 3 on Valkey"])
+
+    def test_an_exception_covers_only_its_column_original_job_harm_and_amount(self) -> None:
+        self.assertEqual(failures(PARTITION, cell(errors=50, pause=10), cell()), [])
+        self.assertEqual(len(failures(KILL, cell(errors=50), cell())), 1)
+        self.assertEqual(len(failures(PARTITION, cell(errors=50), cell(), "etcd")), 1)
+        self.assertEqual(len(failures(PARTITION, cell(lost=1), cell())), 1)
+        self.assertEqual(len(failures(PARTITION, cell(pause=10.1), cell())), 1)
+        lease = row("Althing", PARTITION, cell(errors=50))
+        lease["job"] = "lease"
+        self.assertFalse(QUORUM.covers(lease, "Valkey", PARTITION, "errors"))
+
+    def test_a_promise_holds_even_if_the_original_does_worse(self) -> None:
+        self.assertEqual(failures(PAUSE, cell(lost=1), cell(lost=5)), ["Pause: 1 lost"])
+
+    def test_a_row_is_compared_with_the_same_client(self) -> None:
+        rows = [row("Althing", KILL, cell(errors=1)), row("Valkey", KILL, cell(errors=1), client="ioredis"), row("Valkey", KILL, cell())]
+        self.assertEqual([len(judge(it, rows)) for it in rows], [1, 0, 0])
+
+    def test_a_client_without_an_original_gets_no_error_while_all_machines_are_up(self) -> None:
+        for column, count in ((PAUSE, 1), (SLOW_SYNCS_ONE_DEAD, 0), (KILL, 0)):
+            ours = row("Althing", column, cell(errors=1))
+            self.assertEqual(len(judge(ours, [ours])), count, column)
+
+    def test_the_table_marks_failures_and_exceptions(self) -> None:
+        for ours, mark in ((cell(), "s |"), (cell(errors=1), "s (Q) |"), (cell(errors=1, lost=1), "s (**fails**) |")):
+            lines = page.table([row("Althing", PARTITION, ours), row("Valkey", PARTITION, cell())], [PARTITION])
+            self.assertTrue(lines[2].endswith(mark), lines[2])
+
+
+if __name__ == "__main__":
+    unittest.main()
