@@ -50,6 +50,13 @@ pub fn lost_by_repeat<'a>(holdings: &'a Holdings, chosen: &Holding, pin: Pin) ->
     all().rfind(|it| is_repeat && has_more(it))
 }
 
+/// The history that `chosen` was restored from. Nothing tells a successor from a drill that was not declared and that production has not
+/// outlived, so the operator must be told that there are two.
+pub fn restored_from<'a>(holdings: &'a Holdings, chosen: &Holding) -> Option<&'a Holding> {
+    let Origin { cause: Cause::Restored, parent: Some(parent), .. } = chosen.origin()? else { return None };
+    holdings.all().iter().rfind(|it| it.name == parent.name && it.start_ms().is_some())
+}
+
 /// If a backup was chosen for a time only because the archive lacks that time, the timeline that should have had it.
 pub fn lacking_timeline<'a>(holdings: &'a Holdings, chosen: &Holding, wall_ms: i64) -> Option<&'a Holding> {
     let is_later =
@@ -119,6 +126,13 @@ mod tests {
     fn a_drill_can_be_repeated_while_production_goes_on() {
         let all = [timeline("a", 0, 90, None), timeline("b", 30, 40, Some((20, 30)))];
         assert_eq!([at(20), Pin::Age, Pin::Name].map(|pin| lost(&all, 0, pin)), ["", "", ""]);
+    }
+
+    #[test]
+    fn a_timeline_that_began_with_a_restore_names_its_source() {
+        let all = [timeline("a", 0, 50, None), timeline("b", 60, 90, Some((50, 50)))];
+        let holdings = Holdings::new(all.to_vec());
+        assert_eq!(all.map(|it| name(restored_from(&holdings, &it))), ["", "a"]);
     }
 
     #[test]
