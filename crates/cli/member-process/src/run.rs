@@ -25,12 +25,18 @@ use report::failure::{Failure, Outcome};
 use serving::client_port::ListenerKind;
 
 use super::first_start::Pending;
+use super::join::{self, ReadLogin};
 
 /// What a process ends with whose member was removed: restarting it is of no use.
 const EXIT_REMOVED: u8 = 3;
 
-/// The limit of a whole stop. The unit file and the Helm chart kill the process 30 s after their signal.
+/// The limit of a whole stop, after `--shutdown-delay`.
 const STOP_TIMEOUT: Duration = Duration::from_secs(25);
+/// After this long, the unit file and the Helm chart kill the process.
+const KILL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long the end of the process waits for calls that block, which on a hung mount never return.
+const BLOCKING_CALLS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Before a restart that may well fill the disk again.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(5);
@@ -56,7 +62,7 @@ impl Host {
 ///
 /// # Errors
 /// A configuration that cannot be served, or a failure while serving.
-pub fn run(mut settings: Settings, host: Host) -> Outcome {
+pub fn run(mut settings: Settings, read_login: ReadLogin<'_>, host: Host) -> Outcome {
     (host.start_logging)(&settings)?;
     let configured =
         configure(&mut settings).and_then(|config| Ok((Options::from_settings(&settings, &config)?, config)));
@@ -65,6 +71,7 @@ pub fn run(mut settings: Settings, host: Host) -> Outcome {
         tracing::warn!("{warning}");
     }
     let (options, mut config) = configured?;
+    join::find_cluster(&mut config, read_login)?;
     let pending = Pending::begin(&settings, &mut config)?;
     trace_spans::recorder().set_memory_bytes(options.traces.memory_bytes);
     if let Some(ratio) = options.traces.sample_ratio {
@@ -81,7 +88,9 @@ pub fn run(mut settings: Settings, host: Host) -> Outcome {
     if let Some(rehearsal) = crate::rehearsal::of(&settings, &config) {
         member.rehearse_restarts_with(rehearsal);
     }
-    runtime.block_on(serve(member, &config, pending, host))
+    let outcome = runtime.block_on(serve(member, &config, pending, host));
+    runtime.shutdown_timeout(BLOCKING_CALLS_TIMEOUT);
+    outcome
 }
 
 fn start_logging(settings: &Settings) -> Result<(), Failure> {
@@ -118,6 +127,21 @@ async fn serve(mut member: Member, config: &Config, pending: Option<Pending>, ho
     tracing::info!("{why}: stopping");
     notify::tell("STOPPING=1");
     member.report_stopping();
+    if !config.shutdown_delay.is_zero() {
+        tracing::info!(
+            "serving for another {:?}, so that balancers see that this member is not ready",
+            config.shutdown_delay
+        );
+        notify::tell(&format!("EXTEND_TIMEOUT_USEC={}", (config.shutdown_delay + KILL_TIMEOUT).as_micros()));
+        if let Ok(fault) = tokio::time::timeout(config.shutdown_delay, member.failed()).await {
+            // It was told to stop, so it must not restart.
+            member.drain().await;
+            return Err(match fault {
+                Fault::Removed(why) => removed(&why, config),
+                other => Failure::new(other),
+            });
+        }
+    }
     let mut stop = Box::pin(async move {
         archive::store_last_writes(&context).await;
         member.stop().await
@@ -141,6 +165,7 @@ async fn ended(member: Member, fault: Fault, config: &Config, restart: fn() -> i
             member.drain().await;
         }
         Fault::Rebuild(_) => tracing::warn!("restarting to rebuild the damaged state"),
+        Fault::OldDisk(_) => tracing::error!("{fault}"),
         Fault::DiskFull(_) => {
             tracing::error!("{fault}; restarting in {FULL_DISK_PAUSE:?}");
             tokio::join!(member.drain(), tokio::time::sleep(FULL_DISK_PAUSE));
@@ -153,7 +178,7 @@ async fn ended(member: Member, fault: Fault, config: &Config, restart: fn() -> i
 fn failure(fault: Fault, config: &Config, restart: fn() -> io::Error) -> Failure {
     match fault {
         Fault::Removed(why) => removed(&why, config),
-        Fault::Rebuild(why) | Fault::DiskFull(why) => {
+        Fault::Rebuild(why) | Fault::OldDisk(why) | Fault::DiskFull(why) => {
             Failure::new(format_args!("{why}, but this process cannot restart itself: {}", restart()))
                 .next("start the member again")
         }
@@ -165,6 +190,7 @@ fn failure(fault: Fault, config: &Config, restart: fn() -> io::Error) -> Failure
 ///
 /// Starting another node instead would not do: a client's request may keep the old state open, and its tables are removed by path.
 fn restart() -> io::Error {
+    logging::flush();
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_default();
     // An upgrade may have replaced the binary since the start.

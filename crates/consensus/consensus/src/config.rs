@@ -57,6 +57,10 @@ pub struct Config {
     /// Whether a leader gives a voter that has lost its disk its vote back, once the new disk has caught up. It is for replicas that keep
     /// nothing over a restart. Otherwise an operator must replace the voter.
     pub readmits_new_disks: bool,
+    /// Whether this replica has started on an old copy of its disk. It may then have forgotten votes as well as entries, so it counts in no
+    /// quorum until the others have answered one of its reads without it, and it is repaired after that. The driver must also set
+    /// [`Recovered::tail_damaged`](crate::Recovered::tail_damaged), and do both at every start until the role is no longer `Recovering`.
+    pub has_old_disk: bool,
     /// A leader hands over to a caught-up voter with a higher priority. A replica with priority 0 never leads.
     pub priority: u64,
     /// A learner can be promoted to voter only if it lags by at most this many entries.
@@ -103,6 +107,7 @@ impl Config {
             quiesce_after: None,
             stamps_may_go_back: false,
             readmits_new_disks: false,
+            has_old_disk: false,
             priority: 1,
             promotion_lag_max: 1_000,
             keys: Keys::simulated(id),

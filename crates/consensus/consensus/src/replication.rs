@@ -52,6 +52,12 @@ pub trait Consensus:
         false
     }
 
+    /// The entries above the applied slot that this replica has from the current leader, in order. They need not be durable or committed,
+    /// so a change of leader may still replace them. Empty if the protocol cannot tell.
+    fn unapplied_entries(&self) -> Vec<Entry> {
+        Vec::new()
+    }
+
     /// How many more bytes of commands this replica accepts before it answers [`Refusal::Busy`]. The server sheds load by this number,
     /// not by the length of a queue.
     fn credit(&self) -> u64;
@@ -65,6 +71,9 @@ pub trait Consensus:
     /// Whether this replica has durably recorded that bootstrap is complete: a committed membership names every voter's incarnation.
     /// Until then, every voter is needed for a quorum, because a voter with a wiped disk could not be told from one that has never run.
     fn is_bootstrapped(&self) -> bool;
+
+    /// If this replica leads, visits each peer with the slot up to which that peer is known to hold its log durably.
+    fn visit_matched(&self, _visit: &mut dyn FnMut(NodeId, Slot)) {}
 
     /// If this replica leads and holds a lease at `now`, returns the time until which no other leader can be elected
     /// ([`ReadLevel::Lease`]). A later step may end the lease, so a driver that serves reads from the lease must call this again before it

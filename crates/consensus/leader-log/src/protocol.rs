@@ -128,6 +128,10 @@ macro_rules! protocol {
                 matches!(message, Own::Common($crate::Common::Commit { .. }))
             }
 
+            fn unapplied_entries(&self) -> Vec<consensus::Entry> {
+                $crate::Replica::unapplied_entries(self)
+            }
+
             fn credit(&self) -> u64 {
                 self.proposal_credit()
             }
@@ -143,6 +147,12 @@ macro_rules! protocol {
 
             fn is_bootstrapped(&self) -> bool {
                 $crate::Replica::is_bootstrapped(self)
+            }
+
+            fn visit_matched(&self, visit: &mut dyn FnMut(types::NodeId, types::Slot)) {
+                for (peer, progress) in self.leading.iter().flat_map(|leading| leading.progress.iter()) {
+                    visit(*peer, progress.matched);
+                }
             }
 
             fn lease_until(&self, now: types::Now) -> Option<types::Time> {

@@ -9,6 +9,7 @@
 
 pub(crate) mod append;
 mod commit;
+mod election_round;
 pub(crate) mod election_timer;
 mod handover;
 mod incarnations;
@@ -36,6 +37,7 @@ use consensus::{
 use types::{Command, Epoch, NodeId, Now, Rng, Slot, Time, WallTime, planted};
 
 use self::append::{Following, Heartbeat};
+use self::election_round::ElectionRounds;
 use self::election_timer::ElectionTimer;
 use self::recovery::Repair;
 use self::replicate::{HeartbeatAck, Leading};
@@ -94,6 +96,8 @@ pub struct Replica {
     pub leader: Option<NodeId>,
     /// When to start an election.
     pub election_timer: ElectionTimer,
+    /// The elections that have brought no leader yet.
+    pub(crate) election_rounds: ElectionRounds,
     /// The follower's state.
     pub following: Following,
     /// The group is idle: the leader sends no heartbeats, and followers run no election timer.
@@ -147,6 +151,17 @@ impl Replica {
         }
     }
 
+    /// This is [`Consensus::unapplied_entries`].
+    pub fn unapplied_entries(&self) -> Vec<consensus::Entry> {
+        let last = match self.leader {
+            None => self.commit,
+            Some(_) if self.leads() => self.log.last(),
+            Some(_) => self.following.verified,
+        };
+        let records = self.log.read(self.applied.next(), last, u64::MAX).unwrap_or_default();
+        records.into_iter().map(|record| record.entry).collect()
+    }
+
     /// The part of the meta record that all protocols share.
     pub fn hard_state(&self) -> HardState {
         HardState {
@@ -179,6 +194,7 @@ impl Replica {
             Common::HeartbeatAck { by, round, verified, sent, clock, priority, .. } => {
                 if self.note_stamp(now, from, by, sent, out) {
                     self.note_priority(from, priority);
+                    self.note_heartbeat_answered(from, sent);
                     self.on_heartbeat_ack(now, from, HeartbeatAck { round, verified, sent, clock }, out);
                 }
             }

@@ -139,6 +139,10 @@ pub enum Feature {
     LockOwners,
     /// Members tell each other which parts of a trace search they match, and how far back they reach.
     CombinedTraceSearch,
+    /// A Redis command that pads or copies a value is refused if that would take its shard past the hard limit.
+    CheckedGrowth,
+    /// Members announce their starts, addresses and log positions to each other, and record their starts in group 0.
+    MemberStarts,
 }
 
 /// Begins the command that raises a group's version. No machine's command begins with its first byte.
@@ -249,6 +253,7 @@ impl Feature {
             | Feature::ConsulNodes
             | Feature::LockOwners
             | Feature::CombinedTraceSearch => Version(6),
+            Feature::MemberStarts | Feature::CheckedGrowth => Version(7),
         }
     }
 }

@@ -24,6 +24,7 @@ use crate::keyspace_port::{self, create_needed};
 use crate::listen::{self, SocketFiles};
 use crate::missing_replicas::MissingReplicas;
 use crate::node_config::node_config;
+use crate::outside::Outside;
 use crate::tls_files::TlsFiles;
 use crate::{Context, ServedModel, Service, Setup, client_port, counted_routes, status};
 
@@ -43,6 +44,8 @@ pub enum Fault {
     Removed(String),
     /// Its state is damaged. A new process rebuilds it.
     Rebuild(String),
+    /// Its disk is an old copy. A new process repairs it.
+    OldDisk(String),
     /// Its disk has run out of room where it cannot wait for more. A new process removes the unfinished files, and tries again.
     DiskFull(String),
     /// Anything else.
@@ -149,6 +152,7 @@ impl Member {
             error = self.node.failed() => match error {
                 NodeError::Removed => Fault::Removed(error.to_string()),
                 NodeError::Rebuild { .. } => Fault::Rebuild(error.to_string()),
+                NodeError::OldDisk { .. } => Fault::OldDisk(error.to_string()),
                 _ if error.is_disk_full() => Fault::DiskFull(error.to_string()),
                 other => Failure::new(other).into(),
             },
@@ -229,6 +233,7 @@ fn start_parts(
     context.started_services.get_or_init(|| services);
     setup.routes.push(status::route(context));
     setup.routes.push(crate::commit_test::route(&context.keyspaces));
+    setup.routes.push(crate::peer_test::route(context));
     crate::fork::start(&context.host, open_work, setup);
     crate::work::start(context, setup);
     setup.routes.extend(crate::added::routes(&context.keyspaces));
@@ -249,6 +254,7 @@ fn start_parts(
     setup.collectors.push(Arc::new(MissingReplicas(context.keyspaces.clone())));
     setup.collectors.push(Arc::new(FailedReplicas(context.clone())));
     setup.collectors.push(Arc::new(TlsFiles(context.clone())));
+    setup.collectors.push(Arc::new(Outside));
     setup.collectors.push(Arc::new(GroupMetrics(context.clone())));
     if let Some(keys) = context.config.encryption.clone() {
         setup.collectors.push(Arc::new(KeysInUse { data_dir: context.config.data_dir.clone(), keys }));
@@ -265,7 +271,9 @@ impl From<Failure> for Fault {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Fault::Removed(why) | Fault::Rebuild(why) | Fault::DiskFull(why) => f.write_str(why),
+            Fault::Removed(why) | Fault::Rebuild(why) | Fault::OldDisk(why) | Fault::DiskFull(why) => {
+                f.write_str(why)
+            }
             Fault::Failed(failure) => failure.fmt(f),
         }
     }

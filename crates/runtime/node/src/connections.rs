@@ -45,7 +45,7 @@ pub(crate) fn connect<P: Driven>(
         cluster: shared.cluster_id(),
         from: id,
         to: id,
-        incarnation: rand::random(),
+        incarnation: config.port.starts.process(),
         signature: UNSIGNED,
     };
     let introduction = introduction_frame(&config.peer_urls());
@@ -58,6 +58,7 @@ pub(crate) fn connect<P: Driven>(
     let peers_config = PeersConfig {
         me,
         version,
+        starts: config.port.starts.clone(),
         keys,
         introduction,
         tls: config.peer_tls.clone(),
@@ -81,6 +82,10 @@ pub(crate) fn connect<P: Driven>(
     });
     if config.group.is_none() {
         config.port.share_among(&peers, config.election_timeout);
+        // The stored URLs of a member that has moved may not be updated yet, and under PBFT they never are.
+        for (member, start) in config.port.starts.followed() {
+            peers.suggest(member, start.peer_urls);
+        }
     }
     let peer_rpc = Arc::new(PeerRpc::default());
     let frame_router = FrameRouter::new(mailboxes.clone(), peers.clone(), peer_rpc.clone(), shared, core);

@@ -273,6 +273,16 @@ pub enum NodeError {
         /// What is damaged.
         reason: String,
     },
+    /// The disk lacks what this member has acknowledged. The next start repairs it, so the caller should start the node again at once.
+    #[error(
+        "{path} is an old copy of this member's data: {reason}; after a restart it does not vote until it is repaired"
+    )]
+    OldDisk {
+        /// The directory.
+        path: String,
+        /// What it lacks.
+        reason: String,
+    },
     /// The state is too damaged to apply entries to, and cannot be rebuilt.
     #[error("the state in {path} is damaged ({reason}); {advice}")]
     StateDamaged {
@@ -338,7 +348,7 @@ pub enum JoinError {
     /// It ran before, and its data is gone.
     #[error(
         "member {id} has already been bootstrapped, and its data is not here; \
-         remove it and add it again: althing members remove {id}"
+         replace it: althing members replace NAME --peer-urls URL"
     )]
     StartedBefore {
         /// The member.

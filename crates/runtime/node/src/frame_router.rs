@@ -5,15 +5,16 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use consensus::Lane;
+use member_starts::Position;
 use transport::rtt::{self, PROBE};
 use transport::{Deliver, Frame, FrameError, PeerRpc, Peers, answer_frame};
-use types::{NodeId, Wire};
+use types::{NodeId, Slot, Wire};
 
 use crate::audit;
 use crate::driven::Driven;
 use crate::inputs::{CoreInput, Mailboxes, Question, QuestionReply};
 use crate::mailbox::BlockingBudget;
-use crate::shared::{NOTICE, Notice, SERVICE_CALL, ServiceCall, Shared};
+use crate::shared::{NOTICE, Notice, POSITION, SERVICE_CALL, ServiceCall, Shared};
 
 /// Routes each frame on the reader thread of its connection.
 pub(crate) struct FrameRouter<P: Driven> {
@@ -97,6 +98,14 @@ impl<P: Driven> FrameRouter<P> {
                     if let Some(receiver) = self.shared.channels().get(&channel) {
                         receiver.try_send(Notice { from: self.shared.host_of(from), body }).ok();
                     }
+                }
+                Frame::Answer { id: POSITION, body } => {
+                    let position = Position {
+                        group: self.shared.cluster_id(),
+                        replica: from,
+                        slot: Slot::from_bytes(body)?,
+                    };
+                    self.peers.starts().acknowledged(self.shared.host_of(from), position);
                 }
                 Frame::Question { id, body } => inputs.push(Self::question(from, id, body)),
                 Frame::Answer { id, body } => self.peer_rpc.answered(id, body),

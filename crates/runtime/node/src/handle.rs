@@ -4,6 +4,7 @@ mod health;
 mod machine;
 mod mirror;
 mod notices;
+mod old_disk;
 mod reconfigure;
 mod service_calls;
 mod tap;

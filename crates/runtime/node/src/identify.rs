@@ -15,6 +15,7 @@ use crate::config::{Config, GroupConfig, Storage};
 use crate::errors::{JoinError, StartError};
 use crate::join;
 use crate::member_file::MemberIdentity;
+use crate::starts_file::last_name;
 
 /// This member's identity, and where it came from.
 pub(crate) struct Identified {
@@ -60,7 +61,7 @@ fn resolve(config: &Config) -> Result<Identified, StartError> {
     let member = directory.join("member");
     let log_path = member.join("log");
     if let Some(found) = MemberIdentity::read(&member)? {
-        check_same_member(&found, config, &log_path)?;
+        check_same_member(&found, config, &member)?;
         if found.is_removed {
             return Err(StartError::Removed { path: directory.display().to_string() });
         }
@@ -138,7 +139,8 @@ fn initial_member(config: &Config) -> Result<MemberIdentity, StartError> {
 }
 
 /// Checks that the flags do not describe another member or cluster. Apart from that, the stored identity overrides their member list.
-fn check_same_member(found: &MemberIdentity, config: &Config, log_path: &Path) -> Result<(), StartError> {
+fn check_same_member(found: &MemberIdentity, config: &Config, member: &Path) -> Result<(), StartError> {
+    let log_path = member.join("log");
     let refused = |source| StartError::Log { path: log_path.display().to_string(), source };
     let by_flags = config.cluster.member(&config.name)?.id;
     let is_anothers = config.cluster.members.iter().any(|member| member.id == found.member);
@@ -146,7 +148,8 @@ fn check_same_member(found: &MemberIdentity, config: &Config, log_path: &Path) -
         let (found, expected) = (found.cluster, config.cluster.id);
         return Err(refused(OpenLogError::OtherCluster { found, expected }));
     }
-    if is_anothers && by_flags != found.member {
+    // Ids come from the first URLs, so a member that takes over another's address looks like that one, except by its name.
+    if is_anothers && by_flags != found.member && last_name(member).as_ref() != Some(&config.name) {
         return Err(refused(OpenLogError::OtherMember { found: found.member, expected: by_flags }));
     }
     if found.is_initial_member && !config.joins && found.cluster != config.cluster.id {

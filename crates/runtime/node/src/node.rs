@@ -1,7 +1,7 @@
 //! Starts and stops a node's workers, in order.
 //!
 //! ```text
-//!   start: check ─▶ identify ─▶ listen ─▶ open log and state ─▶ recover the core ─▶ workers
+//!   start: check ─▶ identify ─▶ listen ─▶ open log and state ─▶ count the start ─▶ recover the core ─▶ workers
 //!   stop:  drain clients ─▶ core ─▶ connections ─▶ disk (writes and syncs the rest) ─▶ apply ─▶ checkpoint, or state synced
 //! ```
 
@@ -14,6 +14,7 @@ use consensus::{FaultModel, Keys, Membership, Out, ReadLevel, Role, Submitter, S
 use consensus_dispatch::dispatch;
 use disk::{KeyedLog, OnDemandThread, WaitsForRoom};
 use futures_util::future::BoxFuture;
+use member_starts::Position;
 use scheduler::Class;
 use sim_hooks::planted;
 use state_machine::{LEASE_DRIFT_PPM, Version};
@@ -41,10 +42,12 @@ use crate::inputs::{ClientInput, ClientPort, DiskInput, Mailboxes};
 use crate::mailbox::{BlockingBudget, Mailbox};
 use crate::member::Publication;
 use crate::member_file::MemberIdentity;
+use crate::old_disk;
 use crate::rebuild::{Monitor, Rebuilder};
 use crate::scheduling::{Workers, scheduler_for};
 use crate::shared::{Clock, Shared};
 use crate::shares::{replication_share_of, scaled_to_memory};
+use crate::starts_file::CountedStart;
 use crate::state::{OpenState, Opener};
 use crate::stores::{AnyLog, Stores, recovered};
 use crate::sync_mode::SyncMode;
@@ -208,6 +211,16 @@ fn launch<P: Driven>(
         config.port.version.set_bootstrapped();
     }
 
+    let count_start = || CountedStart::count(member_dir.as_deref(), &config.name);
+    let start = config.group.is_none().then(count_start).transpose()?;
+    let has_old_disk = member_dir.as_deref().is_some_and(old_disk::is_marked);
+    // A log that may be short for a known reason is not compared with what this replica has acknowledged.
+    let is_whole = config.durability == Durability::Disk
+        && !recovery.created
+        && state.members.is_some()
+        && !has_old_disk;
+    let log_end = recovery.first.prev().plus(recovery.records.len() as u64).max(state.applied.0);
+
     let clock = Clock::start();
     let mut out = Out::default();
     let members = state.members.clone().unwrap_or_default();
@@ -215,6 +228,8 @@ fn launch<P: Driven>(
     let mut disk = recovered::<P>(recovery, state.applied, members.membership.clone(), &log_path)?;
     let mut core_config = core_config(config, &identity, keys.clone());
     core_config.buggify = buggify.clone();
+    core_config.has_old_disk = has_old_disk && old_disk::must_abstain(&members.membership, id);
+    disk.tail_damaged |= core_config.has_old_disk;
     core_config.entry_bytes_max = state.entry_bytes_max.unwrap_or(core_config.entry_bytes_max);
     let memory_log = (config.durability == Durability::None)
         .then(|| MemoryLog::start(&mut core_config, &mut disk, identity.is_initial_member));
@@ -233,6 +248,10 @@ fn launch<P: Driven>(
     };
     let status = core.status();
     let (leader, leading) = (status.leader, status.role == Role::Leader);
+    let is_comparable = is_whole && status.role != Role::Recovering;
+    let byzantine_max = keys
+        .is_some()
+        .then(|| FaultModel::Byzantine.byzantine_max(identity.known.members.len() as u64) as usize);
     let mut shared = Shared::new(identity, member_dir, clock, state.store, state.members, status);
     shared.keyspace = keyspace;
     if let Some(group) = &config.group {
@@ -247,7 +266,12 @@ fn launch<P: Driven>(
         shared.views = Views::spilling(directory, config.encryption.clone());
     }
     shared.set_version(state.version);
+    shared.has_old_disk = has_old_disk.into();
     let shared = Arc::new(shared);
+    let start_files = start.map(|start| start.open(config, &shared, core.incarnation(), byzantine_max));
+    if is_comparable {
+        config.port.starts.opened(Position { group: shared.cluster_id(), replica: id, slot: log_end });
+    }
     shared.metrics.damaged_at_start.add(damaged);
     let rebuilder = rebuilder.map(|rebuilder| rebuilder.attached(&shared));
     if leader.is_some() {
@@ -337,6 +361,15 @@ fn launch<P: Driven>(
     // If a later step fails, dropping this stops what has been started.
     let mut node =
         Node { handle, shared: shared.clone(), port, rebuilder, waits_for_room, stages: Vec::new() };
+    let (starts, stopping) = (config.port.starts.clone(), shared.clone());
+    node.on_stop(move || {
+        let is_stopped = stopping.checkpoints_at_end.load(Ordering::Relaxed);
+        match start_files {
+            Some(files) => files.close(&starts, is_stopped && !stopping.has_failed()),
+            None if !is_stopped && !stopping.has_failed() => starts.forget_group(stopping.cluster_id()),
+            None => {}
+        }
+    });
     node.on_stop(move || auditor.stop());
     (state.start_applying)(apply_start, &workers);
     node.stop_worker(&mailboxes.apply);

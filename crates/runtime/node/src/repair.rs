@@ -31,6 +31,7 @@ use crate::errors::StartError;
 use crate::member::{AppliedMembers, MemberInfo, infos};
 use crate::member_file::MemberIdentity;
 use crate::repair::rules::{NewEpoch, Rules};
+use crate::starts_file::accept_as_current;
 use crate::state::{OpenError, OpenState, Opener, State, open_machine};
 use crate::stores::{log_failure, log_owner};
 use crate::sync_mode::open_with_journal;
@@ -277,6 +278,7 @@ impl OfflineMember {
                 std::fs::rename(path.join(name), aside.join(name))?;
                 std::fs::File::open(&path)?.sync_all()?;
             }
+            accept_as_current(&path)?;
             forget_lost_tail(&path)
         });
         moved.map_err(|error| RepairError::Write { reason: error.to_string() })
@@ -323,7 +325,9 @@ impl OfflineMember {
         }
         let written = self.log.append(&ops).and_then(|()| self.log.sync());
         written.map_err(|error| RepairError::Write { reason: with_sources(&error) })?;
-        forget_lost_tail(&self.path).map_err(|error| RepairError::Write { reason: error.to_string() })
+        accept_as_current(&self.path)
+            .and_then(|()| forget_lost_tail(&self.path))
+            .map_err(|error| RepairError::Write { reason: error.to_string() })
     }
 }
 
@@ -421,7 +425,7 @@ mod tests {
         (kept.last.0, kept.last_epoch.number, kept.damaged, kept.clearing)
     }
 
-    #[test]
+    #[sim_test::test]
     fn a_log_is_kept_up_to_its_first_damage() {
         assert_eq!(of(recovery(1, vec![noop(1), noop(1), noop(2)]), 1, 1), (3, 2, 0, None));
         let damaged = vec![noop(1), noop(2), SlotState::Damaged, noop(2)];
@@ -430,14 +434,14 @@ mod tests {
         assert_eq!(of(recovery(1, vec![SlotState::Damaged, noop(2)]), 2, 2), (2, 2, 0, None));
     }
 
-    #[test]
+    #[sim_test::test]
     fn a_lost_end_is_reported_and_given_up() {
         let lost = Recovery { tail_damaged: true, ..recovery(1, vec![noop(1), noop(1)]) };
         assert_eq!(of(lost, 1, 1), (2, 1, 1, Some(LogOp::TruncateFrom(Slot(3)))));
     }
 
     /// Records of an older epoch lie above the state when it came from a checkpoint that the log has not followed yet.
-    #[test]
+    #[sim_test::test]
     fn what_is_older_than_the_state_is_kept_only_where_epochs_may_decrease() {
         let records = || recovery(1, vec![noop(2), noop(2), noop(1), noop(3)]);
         assert_eq!(of(records(), 2, 2), (2, 2, 2, Some(LogOp::TruncateFrom(Slot(3)))));
@@ -445,7 +449,7 @@ mod tests {
         assert_eq!((kept.last, kept.last_epoch, kept.clearing), (Slot(4), Epoch::of(3), None));
     }
 
-    #[test]
+    #[sim_test::test]
     fn a_protocol_without_rules_is_refused() {
         let directory = tempfile::tempdir().unwrap();
         let protocol = ProtocolNumber(u8::MAX);
@@ -466,7 +470,7 @@ mod tests {
         assert!(!directory.path().join("member/log").exists(), "nothing was touched");
     }
 
-    #[test]
+    #[sim_test::test]
     fn a_state_that_is_ahead_of_its_log_is_gone_on_from() {
         let ahead = of(recovery(1, vec![noop(1)]), 7, 3);
         assert_eq!(ahead, (7, 3, 0, Some(LogOp::ResetTo { at: Slot(7) })));

@@ -1,24 +1,15 @@
-//! Tells a member from a second process that runs on a copy of its disk.
-//!
-//! Each greeting names its process. If two processes greet as one member, the member is the one that answers at its peer URLs. A member that
-//! has restarted or moved answers there itself, or nobody does, so it is let in.
+//! The processes that were refused because they run beside a live member, on a copy of its disk.
 
 use std::collections::VecDeque;
-use std::io::{self, Read, Write};
-use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use types::NodeId;
 use types::sync::lock;
 
-use crate::address::Address;
-use crate::frame::{Hello, Purpose, VERDICT_LEN, Verdict};
-use crate::peer_set::Peers;
-use crate::stream::PeerStream;
+use crate::frame::Hello;
 
-/// For each step of asking. The dialer waits longer for its verdict.
-const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 /// One greeting proves nothing: it may have waited in a queue since before a restart.
 const REPORTED_AFTER: Duration = Duration::from_secs(2);
 /// A refused process dials several times a second, so after this long it has stopped.
@@ -48,11 +39,11 @@ struct Refused {
     last: Instant,
 }
 
-/// The process that answers at a member's peer URLs.
+/// The process that is the member.
 #[derive(Clone, Copy)]
 pub(crate) struct Resident {
-    incarnation: u64,
-    address: SocketAddr,
+    pub(crate) incarnation: u64,
+    pub(crate) address: SocketAddr,
 }
 
 impl Duplicates {
@@ -98,44 +89,10 @@ impl Refused {
     }
 }
 
-impl Peers {
-    /// Asks the addresses of `member` in the order in which its links do. `None` if no process has answered as that member.
-    pub(crate) fn resident(&self, member: NodeId) -> Option<Resident> {
-        let begun = Instant::now();
-        for address in self.addresses(member) {
-            for resolved in address.authority.to_socket_addrs().into_iter().flatten() {
-                match self.ask_process(member, &address, resolved) {
-                    Ok(incarnation) => return Some(Resident { incarnation, address: resolved }),
-                    Err(error) => tracing::debug!(peer = %member, %resolved, "no process answers: {error}"),
-                }
-                if begun.elapsed() >= 2 * ASK_TIMEOUT {
-                    return None;
-                }
-            }
-        }
-        None
-    }
-
-    fn ask_process(&self, member: NodeId, address: &Address, resolved: SocketAddr) -> io::Result<u64> {
-        let socket = TcpStream::connect_timeout(&resolved, ASK_TIMEOUT)?;
-        socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(ASK_TIMEOUT))?;
-        socket.set_write_timeout(Some(ASK_TIMEOUT))?;
-        let mut stream = PeerStream::dial(&socket, address, self.tls())?;
-        stream.write_all(&self.greeting(member, Purpose::AskProcess).encode())?;
-        let mut verdict = [0; VERDICT_LEN];
-        stream.read_exact(&mut verdict)?;
-        match Verdict::decode(&verdict).map_err(io::Error::other)? {
-            Verdict::Process(incarnation) => Ok(incarnation),
-            refusal => Err(io::Error::other(format!("it answers {refusal:?}"))),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::frame::UNSIGNED;
+    use crate::frame::{Purpose, UNSIGNED};
 
     #[test]
     fn only_a_process_that_was_seen_beside_the_member_is_refused() {

@@ -11,6 +11,8 @@
 //! The signature is 64 zeros except under BFT, where it is Ed25519 over everything before it, so that nobody takes the place
 //! of another.
 //!
+//! On group 0's connections the acceptor may first ask for the dialer's start (`introduction`).
+//!
 //! The first frame is an introduction: where the dialer lives. To a dialer that asks who the members are, the acceptor
 //! sends one answer instead, and hangs up. A connection of the peer RPC speaks HTTP/2 after the verdict.
 //!
@@ -162,7 +164,7 @@ pub struct Hello {
     pub from: NodeId,
     /// Whom it wants to reach.
     pub to: NodeId,
-    /// Which run of the dialer this is: drawn at random when it started.
+    /// The id of the dialer's process ([`process_id`](crate::process_id)).
     pub incarnation: u64,
     /// The dialer's, or [`UNSIGNED`].
     pub signature: Signature,
@@ -187,10 +189,14 @@ pub enum Verdict {
     NoSuchGroup,
     /// The dialer wants the peer RPC, and the acceptor does not know it as a member.
     NotAMember,
-    /// The answer to [`Purpose::AskProcess`]: the acceptor's [`Hello::incarnation`].
+    /// The acceptor's [`Hello::incarnation`]. It answers [`Purpose::AskProcess`], and is the welcome for a process that announces its start.
     Process(u64),
-    /// Another process answers at the dialer's peer URLs. Members below version 6 do not know it.
+    /// Another process of the dialer's member is alive. Members below version 6 do not know it.
     SecondProcess,
+    /// The acceptor is this process, and asks for the dialer's start. Another verdict follows.
+    Introduce(u64),
+    /// The dialer is not the process that the acceptor follows for that member, or not yet.
+    NotFollowed,
 }
 
 impl Hello {
@@ -284,6 +290,8 @@ impl Verdict {
             Verdict::NotAMember => (7, 0),
             Verdict::Process(incarnation) => (8, incarnation),
             Verdict::SecondProcess => (9, 0),
+            Verdict::Introduce(incarnation) => (10, incarnation),
+            Verdict::NotFollowed => (11, 0),
         };
         let mut out = MAGIC.to_vec();
         out.push(tag);
@@ -314,7 +322,9 @@ impl Verdict {
             (7, 0) => Verdict::NotAMember,
             (8, incarnation) => Verdict::Process(incarnation),
             (9, 0) => Verdict::SecondProcess,
-            (0 | 4..=7 | 9, _) => return Err(out_of_range.into()),
+            (10, incarnation) => Verdict::Introduce(incarnation),
+            (11, 0) => Verdict::NotFollowed,
+            (0 | 4..=7 | 9 | 11, _) => return Err(out_of_range.into()),
             (tag, _) => return Err(WireError::Tag { what: "verdict", tag }.into()),
         })
     }
@@ -515,6 +525,8 @@ mod tests {
             Verdict::NotAMember,
             Verdict::Process(7),
             Verdict::SecondProcess,
+            Verdict::Introduce(7),
+            Verdict::NotFollowed,
         ] {
             let bytes: [u8; VERDICT_LEN] = verdict.encode().try_into().unwrap();
             assert_eq!(Verdict::decode(&bytes).unwrap(), verdict);

@@ -8,12 +8,16 @@
 //! ```
 //!
 //! Group 0 and eventual keyspaces have such connections of their own. From cluster version 3, all other groups share one set (`shared`).
+//! Of each member, only the process with the newest start is talked to (`starts`).
 
 mod address;
+mod dialer;
 mod duplicates;
 mod frame;
 #[cfg(development)]
 pub mod fuzzing;
+mod introduction;
+mod legacy;
 mod link;
 mod link_threads;
 mod listen;
@@ -30,6 +34,7 @@ pub mod rtt;
 mod shared;
 mod signal;
 mod staged;
+mod starts;
 mod stream;
 mod version;
 mod visitors;
@@ -44,13 +49,14 @@ pub use link::LinkEvents;
 pub use listen::{Acceptor, Deliver, Listening};
 pub use member_context::{MemberContext, key_of, peer_urls};
 pub use outbox::Outbox;
-pub use peer_metrics::{PeerMetrics, PeerRegistry};
+pub use peer_metrics::{DialFailure, PeerMetrics, PeerRegistry};
 pub use peer_set::{Peers, PeersConfig};
 pub use port::PeerPort;
 pub use roster::Roster;
 pub use rpc::PeerRpc;
 pub use rpc_port::{RpcListener, RpcSocket};
 pub use shared::HostOf;
+pub use starts::{Starts, StartsConfig, StartsStore, StoredPeer, process_id};
 pub use stream::{PeerStream, PeerTls};
 pub use version::{MemberVersion, ReplicaVersion, VersionReport, split_version, with_version};
 pub use visitors::{Visitor, Visitors};

@@ -12,13 +12,12 @@
 //! - The link's thread redials for ever with backoff, and at once when the peer was heard from.
 
 use std::collections::VecDeque;
-use std::io::{self, IoSlice, Read, Write};
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::io::{self, IoSlice, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use consensus_dispatch::ProtocolNumber;
 use os::Wakeup;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use scheduler::{Flush, flush_after_round};
@@ -27,21 +26,17 @@ use types::NodeId;
 use types::sync::lock;
 
 use crate::address::Address;
-use crate::frame::{FrameError, Hello, Purpose, VERDICT_LEN, Verdict};
+use crate::dialer::{DialError, Dialed, Dialer};
+use crate::frame::Purpose;
 use crate::peer_metrics::PeerMetrics;
 use crate::signal::{Channel, Signal};
 use crate::staged::Staged;
-use crate::stream::{PeerStream, PeerTls};
-use crate::version::{MemberVersion, with_version};
 
 /// One lane to one peer.
 pub(crate) struct Link {
-    hello: Hello,
-    /// Shown in every greeting.
-    version: Arc<MemberVersion>,
+    dialer: Dialer,
     /// Where the peer's URLs say, tried in turn.
     addresses: Vec<Address>,
-    tls: Option<PeerTls>,
     state: Mutex<State>,
     /// The first frame of every connection.
     introduction: Bytes,
@@ -49,9 +44,6 @@ pub(crate) struct Link {
     wake: Wakeup,
     counters: Arc<PeerMetrics>,
 }
-
-/// A connection, and its encryption.
-type Dialed = (TcpStream, Option<Box<Connection>>);
 
 /// What a link reports to its node.
 pub trait LinkEvents: Send + Sync {
@@ -76,39 +68,14 @@ struct State {
     stream: Option<Arc<TcpStream>>,
     /// The encryption of the stream. It holds what was encrypted and not written yet.
     seal: Option<Box<Connection>>,
+    /// The process that the stream leads to, if it has said.
+    process: Option<u64>,
     /// What the socket did not take yet; the first may be half written.
     queue: VecDeque<Bytes>,
     queue_bytes: usize,
     /// Follows the queue, once the round that has added to it ends.
     staged: Staged,
     stopping: bool,
-}
-
-/// Why a connection was not made.
-#[derive(Debug, thiserror::Error)]
-enum DialError {
-    #[error("{0}")]
-    Io(#[from] io::Error),
-    #[error("{0}")]
-    Frame(#[from] FrameError),
-    #[error(
-        "it belongs to cluster {theirs:x}, we to cluster {ours:x}; check --initial-cluster and the token"
-    )]
-    OtherCluster { theirs: u64, ours: u64 },
-    #[error("it is member {theirs}, not {wanted}; check the peer URLs in --initial-cluster")]
-    OtherMember { theirs: NodeId, wanted: NodeId },
-    #[error("it says that member {ours} has been removed from the cluster")]
-    Removed { ours: NodeId },
-    #[error("it runs {theirs}, we run {ours}; start all members with the same --consensus")]
-    OtherProtocol { theirs: ProtocolNumber, ours: ProtocolNumber },
-    #[error("it knows us by another key than the one in member/key; bring back the right one")]
-    OtherKey,
-    #[error("it runs a version of althing that is older than the cluster version; upgrade it")]
-    TooOld,
-    #[error(
-        "it has found another process of member {ours}, so this one runs on a copy of that member's disk; stop this one"
-    )]
-    SecondProcess { ours: NodeId },
 }
 
 /// Bytes that wait for a slow peer; beyond this frames are dropped. More than a core's window for one peer.
@@ -120,15 +87,6 @@ const SLICES_MAX: usize = 64;
 /// Bytes that are encrypted at a time.
 const SEALED_BYTES: usize = 64 << 10;
 
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// How long a peer may take to say whether we are welcome.
-pub(crate) const VERDICT_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Bytes unacknowledged for this long end a connection: after a long partition the next dial succeeds within
-/// `PAUSE_MAX`, where TCP's own retransmission timer would have backed off to minutes.
-const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(3);
-
 /// A connected link gives its thread up after this long without a backlog.
 const IDLE_AFTER: Timespec = Timespec { tv_sec: 0, tv_nsec: 500_000_000 };
 
@@ -138,13 +96,32 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 impl Link {
     /// Prepares a link; [`run`](Link::run) brings it to life.
     pub(crate) fn new(
-        (hello, version): (Hello, Arc<MemberVersion>),
-        (addresses, tls): (Vec<Address>, Option<PeerTls>),
+        dialer: Dialer,
+        addresses: Vec<Address>,
         introduction: Bytes,
         counters: Arc<PeerMetrics>,
     ) -> io::Result<Link> {
         let wake = Wakeup::new()?;
-        Ok(Link { hello, version, addresses, tls, state: Mutex::default(), introduction, wake, counters })
+        Ok(Link { dialer, addresses, state: Mutex::default(), introduction, wake, counters })
+    }
+
+    pub(crate) fn peer(&self) -> NodeId {
+        self.dialer.hello.to
+    }
+
+    /// Where the connection leads, if there is one.
+    pub(crate) fn peer_address(&self) -> Option<SocketAddr> {
+        self.lock().stream.as_ref()?.peer_addr().ok()
+    }
+
+    /// Ends the connection if `is_ended` says so of the process that it leads to. The link then dials again.
+    pub(crate) fn disconnect_if(&self, is_ended: &dyn Fn(Option<u64>) -> bool) {
+        let mut state = self.lock();
+        if is_ended(state.process)
+            && let Some(stream) = state.stream.take()
+        {
+            shut(&stream); // wakes the link's thread out of `poll`
+        }
     }
 
     /// What is counted about the peer.
@@ -238,7 +215,7 @@ impl Link {
                 return Some(stream);
             }
             self.disconnected();
-            events.lost(self.hello.to);
+            events.lost(self.peer());
         }
     }
 
@@ -253,8 +230,12 @@ impl Link {
         let mut logged = String::new();
         while !self.lock().stopping {
             match self.dial() {
-                Ok(dialed) => return self.connected(dialed).inspect(|_| events.connected()),
+                Ok(dialed) => {
+                    self.counters.note_dial(None);
+                    return self.connected(dialed).inspect(|_| events.connected());
+                }
                 Err(error) => {
+                    self.counters.note_dial(Some(error.to_string()));
                     self.log_once(&error, &mut logged);
                     if matches!(error, DialError::Removed { .. }) {
                         events.removed();
@@ -269,19 +250,19 @@ impl Link {
     /// One line for every new reason, not one for every attempt. A peer that is merely down is no news here.
     fn log_once(&self, error: &DialError, logged: &mut String) {
         let text = error.to_string();
-        let peer = self.hello.to;
+        let (peer, purpose) = (self.peer(), self.dialer.hello.purpose);
         if *logged != text {
             match error {
                 DialError::Io(_) => {
-                    tracing::debug!(%peer, purpose = ?self.hello.purpose, "cannot reach peer: {text}")
+                    tracing::debug!(%peer, ?purpose, "cannot reach peer: {text}")
                 }
                 DialError::OtherMember { .. } | DialError::Removed { .. }
-                    if matches!(self.hello.purpose, Purpose::Group(_)) =>
+                    if matches!(purpose, Purpose::Group(_)) =>
                 {
                     tracing::debug!(%peer, "a replica has moved: {text}")
                 }
                 // Group 0 dials the same member, and reports the same.
-                _ if matches!(self.hello.purpose, Purpose::Shared(_)) => {
+                _ if matches!(purpose, Purpose::Shared(_)) => {
                     tracing::debug!(%peer, "peer cannot be used: {text}")
                 }
                 _ => tracing::error!(%peer, addresses = ?self.addresses, "peer cannot be used: {text}"),
@@ -291,70 +272,27 @@ impl Link {
     }
 
     fn dial(&self) -> Result<Dialed, DialError> {
-        let no_address = io::Error::new(io::ErrorKind::InvalidInput, "the peer has no address");
-        let mut last = DialError::Io(no_address);
-        for address in &self.addresses {
-            match address.authority.to_socket_addrs() {
-                Err(error) => last = error.into(),
-                Ok(resolved) => {
-                    for resolved in resolved {
-                        match self.dial_at(address, resolved) {
-                            Ok(stream) => return Ok(stream),
-                            // What a process says that answers is worth more than that another does not.
-                            Err(DialError::Io(_)) if !matches!(last, DialError::Io(_)) => {}
-                            Err(error) => last = error,
-                        }
-                    }
-                }
-            }
-        }
-        Err(last)
-    }
-
-    fn dial_at(&self, address: &Address, resolved: SocketAddr) -> Result<Dialed, DialError> {
-        let stream = TcpStream::connect_timeout(&resolved, CONNECT_TIMEOUT)?;
-        stream.set_nodelay(true)?;
-        os::set_unacknowledged_timeout(&stream, UNACKNOWLEDGED_TIMEOUT)?;
-        stream.set_read_timeout(Some(VERDICT_TIMEOUT))?;
-        stream.set_write_timeout(Some(VERDICT_TIMEOUT))?;
-        let mut conduit = PeerStream::dial(&stream, address, self.tls.as_ref())?;
-        let protocol = with_version(self.hello.protocol, self.version.get());
-        conduit.write_all(&Hello { protocol, ..self.hello }.encode())?;
-        let mut verdict = [0; VERDICT_LEN];
-        conduit.read_exact(&mut verdict)?;
-        let Hello { cluster, from, to, .. } = self.hello;
-        match Verdict::decode(&verdict)? {
-            Verdict::Welcome => {}
-            Verdict::OtherCluster(theirs) => return Err(DialError::OtherCluster { theirs, ours: cluster }),
-            Verdict::OtherMember(theirs) => return Err(DialError::OtherMember { theirs, wanted: to }),
-            Verdict::Removed => return Err(DialError::Removed { ours: from }),
-            Verdict::OtherProtocol(theirs) if theirs == self.hello.protocol => return Err(DialError::TooOld),
-            Verdict::OtherProtocol(theirs) => {
-                return Err(DialError::OtherProtocol { theirs, ours: self.hello.protocol });
-            }
-            Verdict::SecondProcess => return Err(DialError::SecondProcess { ours: from }),
-            Verdict::Process(_) => return Err(io::Error::other("it answers another question").into()),
-            Verdict::OtherKey => return Err(DialError::OtherKey),
-            Verdict::NoSuchGroup => return Err(io::Error::other("it does not run this group").into()),
-            Verdict::NotAMember => return Err(io::Error::other("it does not know us as a member").into()),
-        }
-        conduit.write_all(&self.introduction)?;
-        let mut seal = conduit.seal;
-        if let Some(seal) = &mut seal {
+        let mut dialed = self.dialer.dial(&self.addresses, &self.introduction)?;
+        if let Some(seal) = &mut dialed.seal {
             seal.set_buffer_limit(None); // `write_sealed` has its own
         }
-        stream.set_nonblocking(true)?;
-        Ok((stream, seal))
+        dialed.stream.set_nonblocking(true)?;
+        Ok(dialed)
     }
 
-    fn connected(&self, (stream, seal): Dialed) -> Option<Arc<TcpStream>> {
-        let mut state = self.lock();
+    fn connected(&self, Dialed { stream, seal, process }: Dialed) -> Option<Arc<TcpStream>> {
+        let (stream, mut state) = (Arc::new(stream), self.lock());
         if state.stopping {
             return None;
         }
-        (state.stream, state.seal) = (Some(Arc::new(stream)), seal);
+        (state.stream, state.seal, state.process) = (Some(stream.clone()), seal, process);
         self.counters.lanes_connected.add(1);
-        state.stream.clone()
+        drop(state);
+        // A newer process that has connected since the verdict found no connection here to end.
+        if process.is_some_and(|process| self.dialer.starts.is_displaced(self.peer(), process)) {
+            self.disconnect_if(&|_| true);
+        }
+        Some(stream)
     }
 
     fn disconnected(&self) {

@@ -153,6 +153,7 @@ mod tests {
     use types::NodeId;
 
     use super::*;
+    use crate::dialer::Dialer;
     use crate::{Address, HELLO_LEN, Hello, Purpose, UNSIGNED, Verdict};
 
     impl LinkEvents for Sender<NodeId> {
@@ -163,7 +164,7 @@ mod tests {
         fn panicked(&self) {}
     }
 
-    #[test]
+    #[sim_test::test]
     fn a_link_without_a_thread_drains_a_backlog_redials_and_stops() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = Address::of(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
@@ -176,7 +177,8 @@ mod tests {
             incarnation: 1,
             signature: UNSIGNED,
         };
-        let link = Link::new((hello, Arc::default()), (vec![address], None), Bytes::new(), Arc::default());
+        let dialer = Dialer { hello, version: Arc::default(), starts: Arc::default(), tls: None };
+        let link = Link::new(dialer, vec![address], Bytes::new(), Arc::default());
         let (link, (events, lost)) = (Arc::new(link.unwrap()), channel::<NodeId>());
         let threads = LinkThreads::new(Arc::new(events));
         let wait_until_idle = || {

@@ -7,7 +7,7 @@
 //!
 //! - Bad input costs one log line and a closed connection; it never ends the process.
 //! - At most [`GREETINGS_MAX`] connections may be waiting for their handshake at a time.
-//! - A member has one connection per lane: a new one replaces the old, unless it is from a second process (`duplicates`).
+//! - A member has one connection per lane: a new one replaces the old, unless it is from a process that is not followed (`starts`).
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use consensus::Lane;
 use consensus_dispatch::ProtocolNumber;
+use member_starts::Admission;
 use os::Wakeup;
 use rustix::event::{PollFd, PollFlags, poll};
 use sim_hooks::{planted, reached};
@@ -33,6 +34,7 @@ use crate::port::{GroupAcceptor, PeerPort};
 use crate::shared::Demux;
 use crate::stream::PeerStream;
 use crate::version::split_version;
+use crate::{introduction, legacy};
 
 /// Takes what peers send. Called on the connection's own thread, which may be blocked to slow the peer down.
 pub trait Deliver: Send + Sync + 'static {
@@ -127,15 +129,14 @@ enum Ended {
     NotAMember { theirs: NodeId },
     #[error("it is a second process of member {theirs}")]
     SecondProcess { theirs: NodeId },
+    #[error("it is not the process that is followed for member {theirs}")]
+    NotFollowed { theirs: NodeId },
 }
 
 /// How many connections may be open without having completed the handshake.
 const GREETINGS_MAX: usize = 64;
 
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// A process that has connected within this time may be alive, even if it cannot be dialed yet.
-const JUST_CONNECTED: Duration = Duration::from_secs(2);
 
 /// Bytes asked of the kernel at a time: many frames per call.
 const READ_BYTES: usize = 256 << 10;
@@ -282,6 +283,7 @@ impl<D: Deliver> Acceptor<D> {
             Ended::OtherMember { .. }
             | Ended::Removed { .. }
             | Ended::OtherProtocol { .. }
+            | Ended::NotFollowed { .. }
             | Ended::SecondProcess { .. } => false,
             // It may have just been added, so it is noted like any other node that shows an id.
             Ended::NotAMember { theirs } => {
@@ -298,7 +300,7 @@ impl<D: Deliver> Acceptor<D> {
         match (self.answer(stream, &hello, address), hello.purpose) {
             (Ok(()), _) => {}
             // It keeps dialing, and was logged the first time.
-            (Err(Ended::SecondProcess { .. }), _) => return,
+            (Err(Ended::SecondProcess { .. } | Ended::NotFollowed { .. }), _) => return,
             // After a move, a replica that is behind still dials the one that has gone. Group 0 reports wrong addresses.
             (Err(reason @ (Ended::OtherMember { .. } | Ended::Removed { .. })), Purpose::Group(_)) => {
                 return tracing::debug!(%address, "a replica has moved: {reason}");
@@ -310,24 +312,26 @@ impl<D: Deliver> Acceptor<D> {
             Purpose::Shared(lane) => (hello.from, lane, true),
             Purpose::AskMembers => return self.tell_members(stream, &hello),
             Purpose::AskProcess => return,
-            Purpose::Rpc => return self.peers.hand_to_rpc(hello.from, stream),
+            Purpose::Rpc => return self.peers.hand_to_rpc(&hello, stream),
         };
         self.peers.metrics().visitors.note(address.ip(), Ok(from));
         self.take_lane(
             (from, lane, is_shared),
             LaneHolder { number, incarnation: hello.incarnation, since: Instant::now() },
         );
+        let is_of_group_0 = matches!(hello.purpose, Purpose::Talk(_));
+        let _connected = is_of_group_0.then(|| self.port.starts.connected(from, hello.incarnation));
         self.deliver.connected(from);
         let ended = if is_shared {
             let mut demux = Demux::new(&self.port.shared, from, lane);
-            self.read(stream, from, &mut |buffer, _| demux.deliver(buffer))
+            self.read(stream, &hello, &mut |buffer, _| demux.deliver(buffer))
         } else {
-            self.read_own(stream, from, lane)
+            self.read_own(stream, &hello, lane)
         };
         match ended {
             Ok(()) => tracing::debug!(peer = %from, ?lane, "peer disconnected"),
             Err(Ended::Io(error)) => tracing::debug!(peer = %from, ?lane, "peer disconnected: {error}"),
-            Err(reason @ Ended::Removed { .. }) => {
+            Err(reason @ (Ended::Removed { .. } | Ended::NotFollowed { .. })) => {
                 tracing::info!(peer = %from, ?lane, "peer disconnected: {reason}");
             }
             Err(reason) => {
@@ -352,11 +356,17 @@ impl<D: Deliver> Acceptor<D> {
     fn answer(&self, stream: &mut PeerStream<'_>, hello: &Hello, address: SocketAddr) -> Result<(), Ended> {
         let socket = stream.socket();
         let (protocol, version) = split_version(hello.protocol);
-        let (verdict, refusal) = self.judge(&Hello { protocol, ..*hello }, address);
+        let (verdict, refusal) = self.judge(&Hello { protocol, ..*hello });
         if refusal.is_none() && !is_anonymous(hello) && !self.peers.is_byzantine() {
             // Before this peer can send an entry that an older program would misread. A Byzantine peer could use it to cut off older members.
             self.port.version.raise(version)?;
         }
+        let (verdict, refusal) = match verdict {
+            Verdict::Welcome if hello.purpose != Purpose::AskMembers => {
+                self.judge_process(stream, hello, address)?
+            }
+            _ => (verdict, refusal),
+        };
         stream.write_all(&verdict.encode())?;
         if let Some(refusal) = refusal {
             return Err(refusal);
@@ -367,7 +377,7 @@ impl<D: Deliver> Acceptor<D> {
         Ok(())
     }
 
-    fn judge(&self, hello: &Hello, address: SocketAddr) -> (Verdict, Option<Ended>) {
+    fn judge(&self, hello: &Hello) -> (Verdict, Option<Ended>) {
         let me = &self.me;
         if is_anonymous(hello) {
             return (Verdict::Welcome, None);
@@ -396,41 +406,60 @@ impl<D: Deliver> Acceptor<D> {
         }
         match hello.purpose {
             Purpose::AskProcess => (Verdict::Process(me.incarnation), None),
-            Purpose::AskMembers => (Verdict::Welcome, None),
-            _ if self.is_second_process(hello, address) => {
-                reached!("a second process of a member is refused");
-                (Verdict::SecondProcess, Some(Ended::SecondProcess { theirs: hello.from }))
-            }
             _ => (Verdict::Welcome, None),
         }
     }
 
-    /// Nobody is asked after an ordinary restart, which closes the old connections, or after the loss of a machine, which ends ours to it.
-    fn is_second_process(&self, hello: &Hello, address: SocketAddr) -> bool {
-        planted!(CloneReplacesMember => return false);
-        if !self.port.version.has(Feature::HistoryIdentity) {
-            return false;
+    /// Decides whether the process that greets as a member is that member.
+    fn judge_process(
+        &self,
+        stream: &mut PeerStream<'_>,
+        hello: &Hello,
+        address: SocketAddr,
+    ) -> Result<(Verdict, Option<Ended>), Ended> {
+        let (starts, theirs) = (&self.port.starts, hello.from);
+        let not_followed = (Verdict::NotFollowed, Some(Ended::NotFollowed { theirs }));
+        let second_process = || {
+            reached!("a second process of a member is refused");
+            (Verdict::SecondProcess, Some(Ended::SecondProcess { theirs }))
+        };
+        if !starts.is_expected_of(hello.incarnation) {
+            let is_refused = self.is_legacy_second_process(hello, address);
+            return Ok(if is_refused { second_process() } else { (Verdict::Welcome, None) });
         }
-        let is_reached = self.peers.is_connected(hello.from);
-        let has_rival = self.lock().lanes.iter().any(|((member, ..), holder)| {
-            *member == hello.from
-                && holder.incarnation != hello.incarnation
-                && (is_reached || holder.since.elapsed() < JUST_CONNECTED)
-        });
-        let duplicates = &self.peers.metrics().duplicates;
-        (has_rival || duplicates.has(hello))
-            && duplicates.refuses(
-                hello,
-                address.ip().to_canonical(),
-                self.peers.resident(hello.from),
-                Instant::now(),
-            )
+        let welcome = (Verdict::Process(self.me.incarnation), None);
+        if !matches!(hello.purpose, Purpose::Talk(_)) {
+            return Ok(if starts.admits(theirs, hello.incarnation) { welcome } else { not_followed });
+        }
+        stream.write_all(&Verdict::Introduce(self.me.incarnation).encode())?;
+        match introduction::receive(stream, &self.peers, hello, address.ip().to_canonical()) {
+            Ok(Admission::Known | Admission::Replaces) => Ok(welcome),
+            Ok(Admission::Undecided | Admission::OldDisk) => Ok(not_followed),
+            Ok(Admission::SecondProcess) => Ok(second_process()),
+            // The dialer hangs up if it follows another process of this member.
+            Err(error) => {
+                tracing::debug!(peer = %theirs, %address, "a peer has not announced its start: {error}");
+                Err(Ended::NotFollowed { theirs })
+            }
+        }
+    }
+
+    fn is_legacy_second_process(&self, hello: &Hello, address: SocketAddr) -> bool {
+        planted!(CloneReplacesMember => return false);
+        let connections = self.lock();
+        let of_member = connections.lanes.iter().filter(|((member, ..), _)| *member == hello.from);
+        let others = of_member.filter(|(_, holder)| holder.incarnation != hello.incarnation);
+        let rival = others.map(|(_, holder)| holder.since).max();
+        drop(connections);
+        self.port.version.has(Feature::HistoryIdentity)
+            && legacy::is_second_process(&self.peers, hello, address, rival)
     }
 
     /// Reads a connection that this group has to itself.
-    fn read_own(&self, stream: &mut PeerStream<'_>, from: NodeId, lane: Lane) -> Result<(), Ended> {
+    fn read_own(&self, stream: &mut PeerStream<'_>, hello: &Hello, lane: Lane) -> Result<(), Ended> {
+        let from = hello.from;
         let (counters, mut frames) = (self.peers.metrics().of(from), Vec::new());
-        self.read(stream, from, &mut |buffer, bytes| {
+        self.read(stream, hello, &mut |buffer, bytes| {
             counters.received_bytes.add(bytes);
             while let Some(frame) = next_frame(buffer)? {
                 frames.push(frame);
@@ -443,7 +472,7 @@ impl<D: Deliver> Acceptor<D> {
     fn read(
         &self,
         stream: &mut PeerStream<'_>,
-        from: NodeId,
+        hello: &Hello,
         deliver: &mut dyn FnMut(&mut BytesMut, u64) -> Result<(), FrameError>,
     ) -> Result<(), Ended> {
         let mut buffer = BytesMut::new();
@@ -474,8 +503,11 @@ impl<D: Deliver> Acceptor<D> {
                 let Some(more) = stream.read_on(&mut chunk, count)? else { break };
                 count = more;
             }
-            if self.peers.is_removed(from) {
-                return Err(Ended::Removed { theirs: from });
+            if self.peers.is_removed(hello.from) {
+                return Err(Ended::Removed { theirs: hello.from });
+            }
+            if !self.port.starts.admits(hello.from, hello.incarnation) {
+                return Err(Ended::NotFollowed { theirs: hello.from });
             }
             deliver(&mut buffer, bytes)?;
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Instant;
 
 use metrics::{Counter, Histogram};
 use types::NodeId;
@@ -30,11 +31,34 @@ pub struct PeerMetrics {
     pub round_trip: Histogram<16, 100_000>,
     /// When the last probe left, on the node's clock.
     pub(crate) probed_at: Counter,
+    /// When the last probe left that was answered.
+    pub(crate) answered_probe: Counter,
+    dial_failure: Mutex<Option<DialFailure>>,
     /// From the first chunk of a checkpoint of this peer's until it is installed
     /// (`etcd_network_snapshot_receive_total_duration_seconds`, and `…_success`).
     pub checkpoint: Histogram<10, 100_000_000>,
     /// Checkpoints of this peer's that came to nothing (`etcd_network_snapshot_receive_failures`).
     pub checkpoints_failed: Counter,
+}
+
+/// Why a peer could not be dialed.
+#[derive(Clone, Debug)]
+pub struct DialFailure {
+    /// The error.
+    pub error: String,
+    /// When it happened.
+    pub at: Instant,
+}
+
+impl PeerMetrics {
+    /// The failure of the last dial; `None` if that succeeded.
+    pub fn dial_failure(&self) -> Option<DialFailure> {
+        lock(&self.dial_failure).clone()
+    }
+
+    pub(crate) fn note_dial(&self, error: Option<String>) {
+        *lock(&self.dial_failure) = error.map(|error| DialFailure { error, at: Instant::now() });
+    }
 }
 
 /// The counters of all current peers.

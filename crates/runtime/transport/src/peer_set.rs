@@ -8,12 +8,14 @@ use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 
 use bytes::Bytes;
 use consensus::{Keys, Lane, Membership};
+use member_starts::Announcement;
 use tokio::sync::mpsc;
 use types::sync::{IgnorePoison, lock};
 use types::{ColdSort, NodeId, Time};
 
 use self::sharing::Sharing;
 use crate::address::Address;
+use crate::dialer::Dialer;
 use crate::frame::{Hello, JoinResponse, Purpose};
 use crate::link::{Link, LinkEvents};
 use crate::link_threads::LinkThreads;
@@ -21,6 +23,7 @@ use crate::peer_metrics::{PeerMetrics, PeerRegistry};
 use crate::roster::Roster;
 use crate::rpc_port::Greeted;
 use crate::shared::Route;
+use crate::starts::Starts;
 use crate::stream::PeerTls;
 use crate::version::{MemberVersion, with_version};
 
@@ -30,6 +33,8 @@ pub struct PeersConfig {
     pub me: Hello,
     /// The cluster version that greetings show.
     pub version: Arc<MemberVersion>,
+    /// The starts of this member and of its peers.
+    pub starts: Arc<Starts>,
     /// The members' signing keys, under BFT.
     pub keys: Option<Keys>,
     /// The first frame of every connection: this member's peer URLs.
@@ -97,6 +102,9 @@ impl Peers {
     pub fn apply(&self, membership: &Membership, started: BTreeSet<NodeId>) -> bool {
         let mut roster = self.roster();
         roster.apply(membership, started);
+        if matches!(self.config.me.purpose, Purpose::Talk(_)) {
+            self.config.starts.retain(&|member| !roster.is_removed(member));
+        }
         self.follow(&roster);
         roster.is_removed(self.config.me.from)
     }
@@ -106,6 +114,55 @@ impl Peers {
         let mut roster = self.roster();
         roster.introduce(peer, urls);
         self.follow(&roster);
+    }
+
+    /// Somebody else says where a peer may be. That matters only while the peer cannot be reached.
+    pub fn suggest(&self, peer: NodeId, urls: Vec<String>) {
+        if !self.is_connected(peer) {
+            let mut roster = self.roster();
+            roster.suggest(peer, urls);
+            self.follow(&roster);
+        }
+    }
+
+    /// Takes the start that the log records for a member.
+    pub fn learn_start(&self, member: NodeId, recorded: &Announcement) {
+        if self.config.starts.learn(member, recorded) {
+            self.suggest(member, recorded.peer_urls.clone());
+        }
+    }
+
+    /// The starts of this member and of its peers.
+    pub fn starts(&self) -> &Arc<Starts> {
+        &self.config.starts
+    }
+
+    /// Opens a new connection to a peer, greets it and hangs up. The links are not touched. Blocks for up to a few seconds for each address.
+    ///
+    /// # Errors
+    /// Why the peer cannot be reached, or refuses this member.
+    pub fn try_dial(&self, peer: NodeId) -> io::Result<()> {
+        self.ask_process(peer, &self.addresses(peer)).map(drop)
+    }
+
+    /// As [`try_dial`](Peers::try_dial), at these URLs. Returns the id of the process that answers.
+    ///
+    /// # Errors
+    /// Likewise.
+    pub fn process_at(&self, peer: NodeId, urls: &[String]) -> io::Result<u64> {
+        let addresses: Result<Vec<_>, _> = urls.iter().map(|url| Address::of(url)).collect();
+        self.ask_process(peer, &addresses.map_err(io::Error::other)?)
+    }
+
+    fn ask_process(&self, peer: NodeId, addresses: &[Address]) -> io::Result<u64> {
+        let dialed = self.dialer(peer, Purpose::AskProcess).dial(addresses, &[]).map_err(io::Error::other)?;
+        dialed.process.ok_or_else(|| io::Error::other("it answers another question"))
+    }
+
+    pub(crate) fn dialer(&self, peer: NodeId, purpose: Purpose) -> Dialer {
+        let PeersConfig { version, starts, tls, .. } = &self.config;
+        let hello = self.signed_hello(peer, purpose);
+        Dialer { hello, version: version.clone(), starts: starts.clone(), tls: tls.clone() }
     }
 
     /// Whether a node is a member, as far as this one knows.
@@ -283,11 +340,12 @@ impl Peers {
         threads: &LinkThreads,
     ) -> io::Result<Arc<Link>> {
         let link = Arc::new(Link::new(
-            (self.signed_hello(peer, purpose), self.config.version.clone()),
-            (addresses.to_vec(), self.config.tls.clone()),
+            self.dialer(peer, purpose),
+            addresses.to_vec(),
             self.config.introduction.clone(),
             counters,
         )?);
+        self.config.starts.watch(&link);
         threads.start(link.clone(), None)?;
         Ok(link)
     }

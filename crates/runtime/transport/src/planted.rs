@@ -3,4 +3,6 @@
 sim_hooks::bugs! {
     /// The connections of a cloned machine replace those of the running member
     CloneReplacesMember,
+    /// A member that starts on an old copy of its disk votes at once
+    OldDiskVotes,
 }

@@ -16,6 +16,7 @@ use types::sync::lock;
 use crate::frame::{Frame, FrameError, Hello};
 use crate::peer_set::Peers;
 use crate::shared::SharedLinks;
+use crate::starts::Starts;
 use crate::stream::PeerStream;
 use crate::version::MemberVersion;
 
@@ -24,6 +25,8 @@ use crate::version::MemberVersion;
 pub struct PeerPort {
     /// The cluster version that the member is bound to.
     pub version: Arc<MemberVersion>,
+    /// The starts of this member and of its peers.
+    pub starts: Arc<Starts>,
     pub(crate) shared: Arc<SharedLinks>,
     groups: Mutex<BTreeMap<u64, Arc<dyn GroupAcceptor>>>,
 }

@@ -25,6 +25,8 @@ pub struct Roster {
     applied: Membership,
     /// Where those say that they live who have connected, or were known when this node was added.
     introduced: BTreeMap<NodeId, Vec<String>>,
+    /// Where somebody else says that a member may be, newest first.
+    suggested: BTreeMap<NodeId, Vec<String>>,
     /// Whoever has published its name, as far as it is applied.
     started: BTreeSet<NodeId>,
     removed: BTreeSet<NodeId>,
@@ -32,6 +34,9 @@ pub struct Roster {
 
 /// Strangers that are remembered; more than any cluster has members.
 const INTRODUCED_MAX: usize = 64;
+
+/// Suggested URLs of one member. Each that is wrong may cost a dial its timeout.
+const SUGGESTED_MAX: usize = 16;
 
 impl Roster {
     /// Nothing is known but whom to tell that this node is here.
@@ -42,6 +47,7 @@ impl Roster {
             in_force: Membership::default(),
             applied: Membership::default(),
             introduced: introduced.filter(|(node, _)| *node != me).collect(),
+            suggested: BTreeMap::new(),
             started: BTreeSet::new(),
             removed: BTreeSet::new(),
         }
@@ -68,6 +74,19 @@ impl Roster {
         let is_known = self.introduced.contains_key(&node);
         if node != self.me && (is_known || self.introduced.len() < INTRODUCED_MAX) {
             self.introduced.insert(node, urls);
+            self.suggested.remove(&node);
+        }
+    }
+
+    /// Somebody else says where a node may be. That makes it no peer, and counts until the node itself connects.
+    pub(crate) fn suggest(&mut self, node: NodeId, mut urls: Vec<String>) {
+        if self.suggested.contains_key(&node) || self.is_member(node) || self.suggested.len() < INTRODUCED_MAX
+        {
+            let known = self.suggested.entry(node).or_default();
+            urls.retain(|url| !known.contains(url));
+            urls.append(known);
+            urls.truncate(SUGGESTED_MAX);
+            *known = urls;
         }
     }
 
@@ -93,7 +112,8 @@ impl Roster {
     /// What the log says comes first. What the member itself says may be newer than the log here.
     fn addresses(&self, node: NodeId) -> Vec<Address> {
         let told = [peer_urls(&self.in_force, node), peer_urls(&self.applied, node)];
-        let introduced = self.introduced.get(&node).into_iter().flatten();
+        let introduced =
+            [&self.introduced, &self.suggested].into_iter().filter_map(|it| it.get(&node)).flatten();
         let mut addresses = Vec::new();
         for address in told.iter().flatten().chain(introduced).filter_map(|url| Address::of(url).ok()) {
             if !addresses.contains(&address) {
@@ -183,5 +203,18 @@ mod tests {
         assert_eq!(authorities(&roster, 2), ["h:2"]);
         roster.introduce(NodeId(7), urls(7));
         assert_eq!(peers(&roster), [2, 7], "a stranger may know more than we do");
+    }
+
+    #[test]
+    fn suggested_addresses_come_last_and_only_until_the_member_connects() {
+        let mut roster = Roster::new(NodeId(1), &Membership::default());
+        roster.put_in_force(&membership(&[1, 2]));
+        [(2, 22), (2, 23), (2, 22), (7, 7)]
+            .into_iter()
+            .for_each(|(node, port)| roster.suggest(NodeId(node), urls(port)));
+        assert_eq!(peers(&roster), [2]);
+        assert_eq!(authorities(&roster, 2), ["h:2", "h:23", "h:22"]);
+        roster.introduce(NodeId(2), urls(22));
+        assert_eq!(authorities(&roster, 2), ["h:2", "h:22"]);
     }
 }

@@ -2,21 +2,24 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use tls::rustls::Connection;
 use tls::rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use types::NodeId;
 
 use crate::address::Address;
-use crate::frame::{Purpose, VERDICT_LEN, Verdict};
-use crate::link::{CONNECT_TIMEOUT, VERDICT_TIMEOUT};
+use crate::dialer::{CONNECT_TIMEOUT, VERDICT_TIMEOUT};
+use crate::frame::{Hello, Purpose, VERDICT_LEN, Verdict};
 use crate::peer_set::Peers;
+use crate::starts::Starts;
 use crate::stream::{PeerStream, PeerTls};
 
 /// Connections that have been greeted, and wait for the listener.
@@ -31,11 +34,21 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> RpcSocket for T {}
 pub struct RpcListener {
     greeted: mpsc::Receiver<Greeted>,
     tls: Option<PeerTls>,
+    starts: Arc<Starts>,
+}
+
+/// A connection that fails once a newer process of its member has connected.
+struct ToProcess {
+    socket: Box<dyn RpcSocket>,
+    starts: Arc<Starts>,
+    member: NodeId,
+    process: u64,
 }
 
 /// A connection on its way from the thread that has read its greeting.
 pub(crate) struct Greeted {
     from: NodeId,
+    process: u64,
     socket: std::net::TcpStream,
     session: Option<Box<Connection>>,
 }
@@ -45,7 +58,7 @@ impl Peers {
     pub fn listen_rpc(&self) -> RpcListener {
         let (sender, greeted) = mpsc::channel(BACKLOG);
         *self.rpc_listener() = Some(sender);
-        RpcListener { greeted, tls: self.tls().cloned() }
+        RpcListener { greeted, tls: self.tls().cloned(), starts: self.starts().clone() }
     }
 
     /// Opens an RPC connection to a member, at the first of its addresses that works.
@@ -55,7 +68,11 @@ impl Peers {
     pub async fn dial_rpc(&self, member: NodeId) -> io::Result<Box<dyn RpcSocket>> {
         let mut last = io::Error::other("the member has no address");
         for address in self.addresses(member) {
-            for resolved in resolve(&address).await {
+            let resolved = dial::resolve(&address.authority).await.unwrap_or_else(|error| {
+                last = error;
+                Vec::new()
+            });
+            for resolved in resolved {
                 match self.dial_rpc_at(member, &address, resolved).await {
                     Ok(socket) => return Ok(socket),
                     Err(error) => last = error,
@@ -80,10 +97,15 @@ impl Peers {
             socket.flush().await?;
             let mut verdict = [0; VERDICT_LEN];
             socket.read_exact(&mut verdict).await?;
-            match Verdict::decode(&verdict).map_err(io::Error::other)? {
-                Verdict::Welcome => Ok(socket),
-                refusal => Err(io::Error::other(format!("the member refuses the connection: {refusal:?}"))),
-            }
+            let verdict = Verdict::decode(&verdict).map_err(io::Error::other)?;
+            io::Result::Ok(
+                match self.dialer(member, Purpose::Rpc).judge(verdict).map_err(io::Error::other)? {
+                    Some(process) => {
+                        Box::new(ToProcess { socket, starts: self.starts().clone(), member, process })
+                    }
+                    None => socket,
+                },
+            )
         };
         timeout(VERDICT_TIMEOUT, greeted).await?
     }
@@ -100,9 +122,10 @@ impl Peers {
     }
 
     /// Passes a welcomed connection to the listener. If there is none, or it is behind, the dialer finds the connection closed.
-    pub(crate) fn hand_to_rpc(&self, from: NodeId, stream: &mut PeerStream<'_>) {
+    pub(crate) fn hand_to_rpc(&self, hello: &Hello, stream: &mut PeerStream<'_>) {
         if let (Ok(socket), Some(listener)) = (stream.socket().try_clone(), &*self.rpc_listener()) {
-            listener.try_send(Greeted { from, socket, session: stream.seal.take() }).ok();
+            let (from, process) = (hello.from, hello.incarnation);
+            listener.try_send(Greeted { from, process, socket, session: stream.seal.take() }).ok();
         }
     }
 }
@@ -112,9 +135,12 @@ impl RpcListener {
     pub async fn accept(&mut self) -> Option<(NodeId, Box<dyn RpcSocket>)> {
         loop {
             let greeted = self.greeted.recv().await?;
-            let from = greeted.from;
+            let (from, process) = (greeted.from, greeted.process);
             match timeout(VERDICT_TIMEOUT, greeted.into_async(self.tls.as_ref())).await {
-                Ok(Ok(socket)) => return Some((from, socket)),
+                Ok(Ok(socket)) => {
+                    let socket = ToProcess { socket, starts: self.starts.clone(), member: from, process };
+                    return Some((from, Box::new(socket)));
+                }
                 _ => tracing::debug!(peer = %from, "an RPC connection broke after its greeting"),
             }
         }
@@ -136,8 +162,50 @@ impl Greeted {
     }
 }
 
-async fn resolve(address: &Address) -> Vec<SocketAddr> {
-    const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
-    let resolved = timeout(RESOLVE_TIMEOUT, lookup_host(&address.authority)).await;
-    resolved.ok().and_then(Result::ok).into_iter().flatten().collect()
+impl ToProcess {
+    fn current(&mut self) -> io::Result<Pin<&mut Box<dyn RpcSocket>>> {
+        if self.starts.is_displaced(self.member, self.process) {
+            return Err(io::Error::new(
+                io::ErrorKind::ConnectionAborted,
+                "another process has become that member",
+            ));
+        }
+        Ok(Pin::new(&mut self.socket))
+    }
+}
+
+impl AsyncRead for ToProcess {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.get_mut().current()?.poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for ToProcess {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.get_mut().current()?.poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.get_mut().current()?.poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.socket.is_write_vectored()
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().socket).poll_flush(cx)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().socket).poll_shutdown(cx)
+    }
 }

@@ -27,7 +27,12 @@ pub(crate) fn due(peer: &PeerMetrics, now: Time) -> Option<Bytes> {
         return None;
     }
     peer.probed_at.set(now.0);
-    Some(question_frame(now.0, &Bytes::from_static(PROBE)))
+    Some(probe(now))
+}
+
+/// A probe that leaves `now`.
+pub(crate) fn probe(now: Time) -> Bytes {
+    question_frame(now.0, &Bytes::from_static(PROBE))
 }
 
 /// The probe that left at `sent` was answered.
@@ -35,6 +40,7 @@ pub fn answered(peer: &PeerMetrics, sent: u64, now: Time) {
     // Nobody but a Byzantine member names a time that has not come yet.
     if sent <= now.0 {
         peer.round_trip.record(now.since(Time(sent)));
+        peer.answered_probe.set(sent);
     }
 }
 

@@ -64,7 +64,7 @@ impl Links {
             cluster: cluster_id(default, id),
             from: default.id(),
             to: default.id(),
-            incarnation: rand::random(),
+            incarnation: config.port.starts.process(),
             signature: UNSIGNED,
         };
         let own = config.cluster.members.iter().find(|member| member.name == config.name);
@@ -72,6 +72,7 @@ impl Links {
         let peers_config = PeersConfig {
             me,
             version: Arc::default(),
+            starts: config.port.starts.clone(),
             keys: None,
             introduction: introduction_frame(&own.map(|own| own.peer_urls.clone()).unwrap_or_default()),
             tls: config.peer_tls.clone(),

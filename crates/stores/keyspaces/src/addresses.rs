@@ -1,16 +1,21 @@
-//! Finds the other members again after all of them have moved to new addresses.
+//! Keeps the stored peer URLs in step with members that move.
 //!
 //! ```text
-//!   --initial-cluster ──▶ further addresses to dial ──▶ group 0 has a leader ──▶ its members' URLs are updated ──▶ the other groups
+//!   a new process announces its URLs ──▶ peers dial it there ──▶ group 0's URLs are updated ──▶ the other groups
+//!   --initial-cluster ──▶ further addresses to dial, for a member whose peers have moved too
 //! ```
 //!
-//! Dialling a wrong address is harmless, because a connection names the member that it wants. A stored URL is replaced only by one at
-//! which that member answers, and only by a member that has moved itself.
+//! Dialling a wrong address is harmless, because a connection names the member that it wants. A stored URL is replaced only if the member
+//! does not answer there, and only by one at which another member has reached it. So a URL of a proxy stays, and a flag that was left at its
+//! default changes nothing.
+
+mod legacy;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use consensus::Change;
-use node::{MemberContext, MemberInfo, Version};
+use member_starts::Announcement;
+use node::{Feature, MemberContext, MemberInfo};
 use types::{NodeId, Wire};
 
 use crate::cluster::Keyspaces;
@@ -23,13 +28,15 @@ pub(crate) async fn run(keyspaces: Keyspaces) {
     let default = keyspaces.default_store();
     let mut candidates = candidates(&keyspaces.0.config, default.id(), &default.members());
     for (member, lists) in &candidates {
-        default.transport().introduce(*member, lists.concat());
+        default.transport().suggest(*member, lists.concat());
     }
-    let mut introduced = BTreeSet::new();
+    let (mut introduced, mut checked) = (BTreeSet::new(), BTreeMap::new());
     loop {
         tokio::time::sleep(keyspaces.scaled(keyspaces.0.config.election_timeout)).await;
-        if !candidates.is_empty() && default.is_serving() && default.trusts_peers() {
-            update_stored_urls(&keyspaces, &mut candidates).await;
+        if keyspaces.has(Feature::MemberStarts) {
+            store_announced_urls(&keyspaces, &mut checked).await;
+        } else if !candidates.is_empty() && default.is_serving() && default.trusts_peers() {
+            legacy::update_stored_urls(&keyspaces, &mut candidates).await;
         }
         reconnect_groups(&keyspaces, &mut introduced);
     }
@@ -60,32 +67,50 @@ fn candidates(config: &node::Config, me: NodeId, stored: &[MemberInfo]) -> Candi
         .collect()
 }
 
-/// Keeps the candidates of the members that answer nowhere yet.
-async fn update_stored_urls(keyspaces: &Keyspaces, candidates: &mut Candidates) {
+/// Compares each new process's URLs with the stored ones. It does so once, because `members update` may name an address ahead of a move.
+async fn store_announced_urls(keyspaces: &Keyspaces, checked: &mut BTreeMap<NodeId, u64>) {
     let default = keyspaces.default_store();
-    let members = default.members();
-    candidates.retain(|id, _| members.iter().any(|member| member.id == *id));
+    let (followed, members) = (default.transport().starts().followed(), default.members());
+    checked.retain(|id, _| followed.contains_key(id));
     for member in members {
-        let Some(lists) = candidates.get(&member.id) else { continue };
-        let at = |urls: &Vec<String>| MemberInfo { peer_urls: urls.clone(), ..member.clone() };
-        let places: Vec<_> = [&member.peer_urls].into_iter().chain(lists).map(at).collect();
-        let answers = keyspaces.ask_versions(&places, Version::UNBOUND).await;
-        let Some(found) = answers.iter().position(Result::is_ok) else { continue };
-        if found > 0 {
-            let urls = places[found].peer_urls.clone();
-            let change =
-                Change::Describe { node: member.id, context: MemberContext::at(urls.clone()).to_bytes() };
-            if default.reconfigure(&[change], keyspaces.timeout()).await.is_err() {
-                continue;
-            }
-            tracing::info!(
-                member = member.name,
-                ?urls,
-                "updated a member's peer URLs: it answers only where --initial-cluster says"
-            );
+        let Some(start) = followed.get(&member.id) else { continue };
+        if checked.get(&member.id) == Some(&start.process) {
+            continue;
         }
-        candidates.remove(&member.id);
+        let is_first = start.history.latest().is_none_or(|latest| latest.number == 1);
+        // The leader checks the others, and they check the leader.
+        let is_checker = default.leader().is_some_and(|leader| [default.id(), member.id].contains(&leader));
+        let is_done = is_first
+            || start.peer_urls == member.peer_urls
+            || (is_checker && store_if_moved(keyspaces, &member, start).await);
+        if is_done {
+            checked.insert(member.id, start.process);
+        }
     }
+}
+
+/// Returns whether the member answers at its stored URLs now.
+async fn store_if_moved(keyspaces: &Keyspaces, member: &MemberInfo, start: &Announcement) -> bool {
+    let default = keyspaces.default_store();
+    if !default.is_serving() || !default.transport().is_connected(member.id) {
+        return false;
+    }
+    let answers_at = |urls: Vec<String>| {
+        let (peers, id, process) = (default.transport().clone(), member.id, start.process);
+        let found = supervisor::spawn_blocking(move || peers.process_at(id, &urls));
+        async move { matches!(found.await, Ok(Ok(found)) if found == process) }
+    };
+    if answers_at(member.peer_urls.clone()).await {
+        return true;
+    }
+    let urls = &start.peer_urls;
+    let change = [Change::Describe { node: member.id, context: MemberContext::at(urls.clone()).to_bytes() }];
+    let is_stored =
+        answers_at(urls.clone()).await && default.reconfigure(&change, keyspaces.timeout()).await.is_ok();
+    if is_stored {
+        tracing::info!(member = member.name, ?urls, "updated the peer URLs of a member that has moved");
+    }
+    is_stored
 }
 
 /// A group follows group 0's URLs only through its leader. One without a leader is told them directly.

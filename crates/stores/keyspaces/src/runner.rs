@@ -10,8 +10,8 @@ use crate::cluster::{Keyspaces, Settings};
 use crate::error::GroupFailure;
 use crate::host::Host;
 use crate::{
-    addresses, commit_probe, disk_probe, leadership, measure, memory_only, reconciler, remote, space, status,
-    upgrade,
+    addresses, commit_probe, disk_probe, leadership, measure, memory_only, reconciler, remote, space, starts,
+    status, upgrade,
 };
 
 /// Runs all replicas but that of group 0. Dropping it ends them as a crash would; [`stop`](Runner::stop) ends them in good order.
@@ -43,6 +43,7 @@ impl Runner {
             supervise("disk probe", keyspaces.clone(), disk_probe::run),
             supervise("commit probe", keyspaces.clone(), commit_probe::run),
             supervise("leadership transfers", keyspaces.clone(), leadership::run),
+            supervise("starts of members", keyspaces.clone(), starts::run),
             supervise("peer addresses", keyspaces.clone(), addresses::run),
             supervise("freeing disk space", keyspaces.clone(), space::run),
             supervise("memory-only keyspaces", keyspaces.clone(), memory_only::run),

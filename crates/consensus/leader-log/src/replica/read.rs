@@ -261,6 +261,7 @@ impl Replica {
         for token in answered.into_iter().flat_map(|(_, tokens)| tokens) {
             self.emit(Event::ReadReady { token, at }, WriteSeq::NONE, out);
         }
+        self.confirm_leader(from, out);
     }
 
     /// Refuses a deposed leader's local reads, so that they are retried at once. Followers retry theirs when they time out or learn of

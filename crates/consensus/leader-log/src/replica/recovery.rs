@@ -9,6 +9,7 @@
 //!        ├─▶ log records lost ──▶ Recovering ──Repair──▶ the leader discards its earlier acknowledgements
 //!        │                            ◀── RepairGoal{upto}, entries ──┘
 //!        │                            └─ log durable up to `upto` ──▶ Follower
+//!        ├─▶ an old copy ──▶ Recovering, in no quorum ──the leader answers a read──▶ as for lost log records
 //!        └─▶ epoch and vote lost ──▶ Recovering for ever: it gets entries, but counts in no quorum
 //! ```
 //!
@@ -16,6 +17,9 @@
 //! committed entry (`DamagedReplicaAbstains`). It may vote again once it has restored the leader's log up to the *goal*, which is the
 //! leader's last slot when the loss is reported. By then the leader's log holds every entry that the replica acknowledged and that can
 //! still commit. `docs/internals/protocols/raft.md` has the proof.
+//!
+//! An old copy of a disk has also forgotten later epochs. A deposed leader could set it a goal that is too low, and then commit with its
+//! help. So it first waits for a read index, which shows that the leader has a quorum without it.
 //!
 //! # Source
 //! Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST'18.
@@ -39,6 +43,8 @@ pub(crate) struct Repair {
     goal: Option<Slot>,
     /// Whether the disk still holds the damaged tail. It must be truncated before the next append.
     cut_due: bool,
+    /// Whether the disk is an old copy, and no leader has shown yet that it is current.
+    awaits_current_leader: bool,
 }
 
 impl Repair {
@@ -157,10 +163,11 @@ impl Replica {
             leading: None,
             leader: None,
             election_timer,
+            election_rounds: Default::default(),
             following: Following::new(applied, read_requests),
             quiescent: false,
             absent: Vec::new(),
-            repair: Repair { goal: None, cut_due: lost },
+            repair: Repair { goal: None, cut_due: lost, awaits_current_leader: config.has_old_disk },
             announced: None,
             announced_membership: 0,
             proposals: Vec::new(),
@@ -211,14 +218,31 @@ impl Replica {
     }
 
     /// False if this replica has lost its epoch and vote. It may have voted for a later leader, so it cannot confirm this one.
-    pub(crate) fn counts_in_quorums(&self) -> bool {
-        self.integrity != Integrity::MetaLost
+    pub fn counts_in_quorums(&self) -> bool {
+        self.integrity != Integrity::MetaLost && !self.repair.awaits_current_leader
+    }
+
+    /// Begins the repair of an old disk, because `leader` has answered a read of this run with a quorum that did not include it.
+    pub(crate) fn confirm_leader(&mut self, leader: NodeId, out: &mut Out<impl Core>) {
+        if std::mem::take(&mut self.repair.awaits_current_leader) {
+            self.ask_for_repair(leader, Time(0), out);
+        }
+    }
+
+    /// Only a peer that counts in quorums answers heartbeats. A peer with an old disk says so by a report too, but that may be lost.
+    pub(crate) fn note_heartbeat_answered(&mut self, peer: NodeId, sent: Time) {
+        // `tell_epoch` sends the same message without a time, also from a replica that does not count.
+        if sent > Time(0)
+            && let Some(progress) = self.progress(peer)
+        {
+            progress.remembers = true;
+        }
     }
 
     /// Reports a loss to the leader, at each heartbeat until the leader sets a goal. A replica that lost its meta record sends this
     /// for ever, instead of a heartbeat reply.
     pub(crate) fn ask_for_repair(&self, leader: NodeId, sent: Time, out: &mut Out<impl Core>) {
-        let meta_lost = self.integrity == Integrity::MetaLost;
+        let meta_lost = !self.counts_in_quorums();
         let is_known = self.repair.goal.is_some() && !meta_lost;
         if is_known || self.integrity == Integrity::Intact {
             return;
@@ -247,7 +271,7 @@ impl Replica {
 
     /// Adopts the leader's goal. A goal that was meant for an earlier run of this process may be too low, and is ignored.
     pub(crate) fn on_repair_goal(&mut self, session: u64, upto: Slot) {
-        if session == self.stamp.session && self.repair.goal.is_none() {
+        if session == self.stamp.session && self.repair.goal.is_none() && !self.repair.awaits_current_leader {
             self.repair.goal = Some(upto);
             self.following.ack_due = true;
         }

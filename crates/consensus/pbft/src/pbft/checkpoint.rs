@@ -69,6 +69,7 @@ impl Pbft {
     /// stable checkpoint covers those slots. It never votes on those slots again, so it cannot contradict itself.
     pub(crate) fn restore_integrity(&mut self) {
         if let Integrity::LostUpTo(slot) = self.meta.integrity
+            && !self.has_unbounded_loss
             && self.low_water_mark() >= slot
             && self.applied >= slot
         {

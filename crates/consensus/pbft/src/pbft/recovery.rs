@@ -3,6 +3,7 @@
 //! ```text
 //!   disk ──▶ intact ──▶ continues in its view, and repeats its votes
 //!        ├─▶ slot records lost ──▶ abstains until a stable checkpoint covers every slot that it could have voted on
+//!        ├─▶ an old copy ──▶ likewise, counted from the slot of its first read
 //!        └─▶ meta record lost ──▶ abstains for ever
 //! ```
 //!
@@ -75,6 +76,17 @@ impl Pbft {
         }
         pbft.resume(now);
         pbft
+    }
+
+    /// Bounds the votes that an old disk has forgotten. A read of this run was ordered at `slot`, so no earlier run can have seen a
+    /// stable checkpoint above it.
+    pub(crate) fn bound_loss(&mut self, slot: Slot) {
+        if std::mem::take(&mut self.has_unbounded_loss)
+            && let Integrity::LostUpTo(lost) = &mut self.meta.integrity
+        {
+            *lost = Slot(slot.0.saturating_add(self.config.window)).max(*lost);
+            self.writes.mark_meta_dirty();
+        }
     }
 
     /// Restores the volatile state, and repeats the votes or the VIEW-CHANGE that peers may have missed.

@@ -158,6 +158,7 @@ impl Pbft {
             }
             for token in self.reads.remove(&request.number).unwrap_or_default() {
                 self.emit(Event::ReadReady { token, at: slot }, self.writes.gate(), out);
+                self.bound_loss(slot);
             }
         }
     }

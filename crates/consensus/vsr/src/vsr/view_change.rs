@@ -107,7 +107,7 @@ impl Vsr {
     /// others need it for their quorum.
     fn may_participate(&self) -> bool {
         let (me, incarnation) = (self.config.id, self.stamp.incarnation);
-        self.integrity != Integrity::MetaLost && !self.is_other_disk(me, incarnation)
+        self.counts_in_quorums() && !self.is_other_disk(me, incarnation)
     }
 
     /// A primary that has stepped down knows that its view is over, so it requests the next one without waiting for a timeout.

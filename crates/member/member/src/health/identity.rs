@@ -1,4 +1,4 @@
-//! Reports a process that passes for a member, and is none: a clone of a running member, or the disk of an earlier cluster.
+//! Reports a process that passes for a member, and is none: a clone of a running member, an old copy, or the disk of an earlier cluster.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -38,10 +38,10 @@ type Foreigners = Arc<Mutex<BTreeMap<NodeId, Instant>>>;
 
 pub fn start(context: &Context) {
     let (keyspaces, foreigners) = (context.keyspaces.clone(), Foreigners::default());
+    context.host.spawn(serving::supervise("identity of members", (context.clone(), foreigners.clone()), run));
     if !keyspaces.default_store().trusts_peers() {
         return;
     }
-    context.host.spawn(serving::supervise("identity of members", (context.clone(), foreigners.clone()), run));
     context.host.serve_peers(&IS_FOREIGN, move |theirs: KnownDisks| {
         // Ids come from names, URLs and the token, so a rebuilt cluster has those of the earlier one. It has none of its disks.
         let own = disks(&keyspaces);
@@ -61,6 +61,7 @@ async fn run((context, foreigners): (Context, Foreigners)) {
             logged = Some(Instant::now());
         }
         let mut conditions = duplicates(&context);
+        conditions.extend(super::old_disk::conditions(&context));
         lock(&foreigners).retain(|_, asked| asked.elapsed() < REPORTED_FOR);
         conditions.extend(lock(&foreigners).keys().map(|member| {
             let cause = format!("the data directory of member {} {FOREIGN}", name_of(&context, *member));
@@ -88,6 +89,7 @@ async fn has_foreign_disk(context: &Context) -> bool {
     let member = NodeId(context.host.member_id());
     // A new member that replays the log knows only the disks of long ago.
     if serves(&context.keyspaces)
+        || !context.keyspaces.default_store().trusts_peers()
         || context.keyspaces.default_store().replication().membership.disk(member).is_none()
     {
         return false;

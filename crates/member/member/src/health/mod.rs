@@ -15,6 +15,7 @@ mod failures;
 mod identity;
 mod latency;
 mod machine;
+mod old_disk;
 mod peers;
 mod progress;
 mod replicas;

@@ -1,0 +1,28 @@
+//! Decides from the starts that disks count which process is a member, and whether a disk is old.
+//!
+//! ```text
+//!   a process starts ──▶ its disk counts the start ──Announcement──▶ each peer: Peer::admit
+//!                                                                       │ an earlier process still answers ──▶ refused
+//!         OwnDisk::hear ◀──Claim: the starts and entries that the peer knows of
+//!               └─ the disk lacks some ──▶ OldDisk: the member abstains until it is repaired
+//! ```
+//!
+//! A copy of a disk has the starts of its original up to the moment of copying. Every later start of either has a random id that the
+//! other lacks. So the two can be told apart however often each has started, which a plain counter could not do.
+//!
+//! Invariants:
+//! - `CountedBeforeAnnounced`: the driver announces only starts that are durable, so a crash never makes a disk look old.
+//! - `LiveProcessStays`: a process that answers is not replaced, unless the log records a start that it lacks.
+//! - `EnoughWitnesses`: under BFT a disk is old only if more peers say so than can be faulty.
+//!
+//! Not here: how a replica abstains and is repaired (`leader-log`, `pbft`), connections (`transport`) and files (`node`).
+
+mod history;
+mod own_disk;
+mod peer;
+#[cfg(test)]
+mod tests;
+
+pub use history::{Announcement, Claim, History, Position, Start};
+pub use own_disk::{OldDisk, OwnDisk};
+pub use peer::{Admission, Peer, PeerRecord, Rival};

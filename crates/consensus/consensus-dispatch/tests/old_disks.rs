@@ -1,0 +1,90 @@
+//! A replica that is told that its disk is an old copy, under every protocol.
+
+use std::time::Duration;
+
+use consensus::conformance::{Cluster, Harness};
+use consensus::{Consensus, ReadLevel, Role};
+use consensus_dispatch::{ProtocolName, dispatch};
+
+const A_WHILE: Duration = Duration::from_secs(10);
+
+#[test]
+fn an_old_disk_makes_no_quorum_with_a_replica_that_lags_and_counts_again_once_it_is_repaired() {
+    for protocol in ProtocolName::ALL {
+        dispatch!(protocol, P => meets_a_laggard::<P>());
+    }
+}
+
+/// The leader is cut off and paused, so it still believes that it leads.
+#[test]
+fn an_old_disk_does_not_help_a_deposed_leader() {
+    for protocol in ProtocolName::ALL.iter().filter(|it| **it != ProtocolName::Pbft) {
+        dispatch!(protocol, P => meets_a_deposed_leader::<P>());
+    }
+}
+
+fn meets_a_laggard<P: Consensus + Clone>() {
+    let mut cluster = running::<P>();
+    let (leader, id) = (cluster.await_leader(), cluster.follower());
+    let laggard = cluster.up().find(|other| ![leader, id].contains(other)).expect("a third replica");
+    let snapshot = cluster.node(id).disk.clone();
+    cluster.isolate(laggard);
+    cluster.commit("acknowledged");
+    cluster.crash(leader);
+    cluster.crash(id);
+    cluster.node(id).disk = snapshot;
+    cluster.heal();
+    restart_on_old_disk(&mut cluster, id);
+    assert!(!cluster.try_commit("instead", A_WHILE));
+
+    cluster.restart(leader);
+    cluster.commit("without it");
+    cluster.run_for(A_WHILE);
+    assert_eq!(cluster.role(id), Role::Recovering, "no read has shown it that the leader is current");
+    cluster.read_within_timeout(id, ReadLevel::ReadIndex);
+    // PBFT needs further entries.
+    for number in 0..1000 {
+        if cluster.role(id) == Role::Recovering {
+            cluster.commit(&format!("meanwhile {number}"));
+        }
+    }
+    cluster.await_agreement();
+    let other =
+        cluster.up().find(|other| *other != id && Some(*other) != cluster.leader()).expect("a follower");
+    cluster.crash(other);
+    cluster.commit("after");
+    assert!(cluster.until_within(A_WHILE, |it| it.has(id, "acknowledged")));
+    cluster.assert_safe();
+}
+
+fn meets_a_deposed_leader<P: Consensus + Clone>() {
+    let mut cluster = running::<P>();
+    let (deposed, id) = (cluster.await_leader(), cluster.follower());
+    let third = cluster.up().find(|other| ![deposed, id].contains(other)).expect("a third replica");
+    let snapshot = cluster.node(id).disk.clone();
+    cluster.isolate(deposed);
+    cluster.node(deposed).is_suspended = true;
+    cluster.commit("acknowledged");
+    cluster.crash(third);
+    cluster.crash(id);
+    cluster.node(id).disk = snapshot;
+    cluster.heal();
+    restart_on_old_disk(&mut cluster, id);
+    cluster.node(deposed).is_suspended = false;
+    assert_eq!(cluster.try_read(id, ReadLevel::ReadIndex, A_WHILE), None);
+    assert!(!cluster.try_commit("instead", A_WHILE));
+    assert_eq!(cluster.role(id), Role::Recovering);
+    cluster.assert_safe();
+}
+
+/// Few entries between checkpoints keep PBFT's window short.
+fn running<P: Consensus>() -> Cluster<P> {
+    Harness::<P>::default().running_with(0, |config| config.checkpoint_entries = 20)
+}
+
+fn restart_on_old_disk<P: Consensus>(cluster: &mut Cluster<P>, id: u64) {
+    let node = cluster.node(id);
+    (node.config.has_old_disk, node.disk.tail_damaged) = (true, true);
+    (node.state_durable, node.state) = (0, Vec::new());
+    cluster.restart(id);
+}

@@ -1,0 +1,139 @@
+//! Both sides of the exchange by which a process announces its start, on each connection of group 0.
+//!
+//! ```text
+//!   dialer ◀── verdict Introduce ── acceptor
+//!   dialer ─── frame: Introduction ──▶ acceptor
+//!   dialer ◀── frame: Claim, then the final verdict ── acceptor
+//! ```
+
+use std::io::{self, Read, Write};
+use std::net::IpAddr;
+use std::time::Instant;
+
+use bytes::{Bytes, BytesMut};
+use member_starts::{Admission, Announcement, Claim};
+use types::{NodeId, Time, Wire};
+
+use crate::duplicates::Resident;
+use crate::frame::{Frame, FrameError, HEADER_LEN, Hello, answer_frame, next_frame};
+use crate::peer_set::Peers;
+use crate::rtt;
+use crate::starts::Starts;
+
+/// Both frames are answers with this id, which no question has.
+const FRAME_ID: u64 = u64::MAX - 3;
+
+/// Far more than the positions of a member's thousand groups take.
+const FRAME_LEN_MAX: usize = 1 << 20;
+
+struct Introduction {
+    process: Announcement,
+    /// With these, members that have all moved find each other although each knows only one other's address.
+    neighbours: Vec<Neighbour>,
+}
+
+struct Neighbour {
+    member: NodeId,
+    peer_urls: Vec<String>,
+}
+
+types::wire_fields! {
+    Introduction { process, neighbours }
+    Neighbour { member, peer_urls }
+}
+
+/// Announces this process to `peer`, and compares its disk with that peer's claim.
+pub(crate) fn announce(stream: &mut (impl Read + Write), starts: &Starts, peer: NodeId) -> io::Result<()> {
+    let neighbours =
+        starts.neighbours().into_iter().map(|(member, peer_urls)| Neighbour { member, peer_urls });
+    write(stream, &Introduction { process: starts.own(), neighbours: neighbours.collect() })?;
+    starts.hear(peer, read(stream)?);
+    Ok(())
+}
+
+/// Judges the process that has sent `hello` from `source`, and tells it what is known of its predecessors.
+pub(crate) fn receive(
+    stream: &mut (impl Read + Write),
+    peers: &Peers,
+    hello: &Hello,
+    source: IpAddr,
+) -> io::Result<Admission> {
+    let Introduction { process, neighbours } = read(stream)?;
+    if process.process != hello.incarnation {
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            "it announces another process than it greeted as",
+        ));
+    }
+    let (member, now) = (hello.from, peers.now());
+    let answered = Time(peers.metrics().of(member).answered_probe.get());
+    let (admission, claim): (_, Claim) =
+        peers.starts().admit(now, (member, &process), (peers.is_connected(member), answered));
+    match admission {
+        // A Byzantine member could have the links to an unreachable peer go to itself.
+        Admission::Known | Admission::Replaces if peers.is_byzantine() => {}
+        Admission::Known | Admission::Replaces => {
+            neighbours.into_iter().for_each(|it| peers.suggest(it.member, it.peer_urls));
+        }
+        Admission::Undecided => peers.send_control(member, rtt::probe(now)),
+        Admission::SecondProcess => {
+            let resident =
+                peers.starts().address_of(member).map(|address| Resident { incarnation: 0, address });
+            peers.metrics().duplicates.refuses(hello, source, resident, Instant::now());
+        }
+        Admission::OldDisk => {
+            tracing::warn!(peer = %member, %source, "a member has started on an old copy of its disk");
+        }
+    }
+    write(stream, &claim)?;
+    Ok(admission)
+}
+
+fn write(stream: &mut impl Write, content: &impl Wire) -> io::Result<()> {
+    stream.write_all(&answer_frame(FRAME_ID, &content.to_bytes()))
+}
+
+/// Reads one frame, and not a byte of what follows it.
+fn read<T: Wire>(stream: &mut impl Read) -> io::Result<T> {
+    let invalid = |error: FrameError| io::Error::new(io::ErrorKind::InvalidData, error);
+    let mut header = [0; HEADER_LEN];
+    stream.read_exact(&mut header)?;
+    let mut buffer = BytesMut::from(&header[..]);
+    next_frame(&mut buffer).map_err(invalid)?; // checks the header
+    let [a, b, c, d, ..] = header;
+    let len = u32::from_le_bytes([a, b, c, d]) as usize;
+    if len > FRAME_LEN_MAX {
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("its greeting has a frame of {len} bytes"),
+        ));
+    }
+    buffer.resize(HEADER_LEN + len, 0);
+    stream.read_exact(&mut buffer[HEADER_LEN..])?;
+    let body: Bytes = match next_frame(&mut buffer).map_err(invalid)? {
+        Some(Frame::Answer { id: FRAME_ID, body }) => body,
+        _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "its greeting has an unexpected frame")),
+    };
+    T::from_bytes(body).map_err(|error| invalid(error.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::frame::{frame_header, question_frame};
+
+    #[test]
+    fn a_frame_of_the_greeting_is_read_alone_and_any_other_is_refused() {
+        let mut bytes = Vec::new();
+        write(&mut bytes, &Claim::default()).unwrap();
+        let whole = [&bytes[..], b"rest"].concat();
+        let mut stream = &whole[..];
+        assert_eq!((read::<Claim>(&mut stream).unwrap(), stream), (Claim::default(), &b"rest"[..]));
+
+        let cut = bytes[..bytes.len() - 1].to_vec();
+        let other = question_frame(FRAME_ID, &Claim::default().to_bytes()).to_vec();
+        for bad in [cut, other, frame_header(2 << 20, 0).to_vec(), vec![7; 100]] {
+            assert!(read::<Claim>(&mut &bad[..]).is_err());
+        }
+    }
+}
