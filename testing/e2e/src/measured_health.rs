@@ -34,7 +34,9 @@ pub fn run(althing: &Althing, options: &MeasuredHealthOptions) -> anyhow::Result
     let mut cluster = Cluster::plan(althing, 3)?.with_ports(&["redis"])?;
     cluster.nodes[VICTIM].data_dir = disk.dir.path().join("data");
     let cluster = cluster.started()?;
-    for check in [dropped_port, starved_leader, hung_disk, far_behind, no_inodes, packet_loss] {
+    for check in
+        [dropped_port, closed_peer_port, starved_leader, hung_disk, far_behind, no_inodes, packet_loss]
+    {
         cluster.explain(measured::stop_is_allowed(&cluster).and_then(|()| check(&cluster)))?;
     }
     Ok(())
@@ -48,6 +50,14 @@ fn dropped_port(cluster: &Cluster) -> anyhow::Result<()> {
         Ok(())
     })?;
     println!("doctor names a port that a firewall drops");
+    Ok(())
+}
+
+fn closed_peer_port(cluster: &Cluster) -> anyhow::Result<()> {
+    let new_connections =
+        format!("tcp dport {} tcp flags & (syn | ack) == syn", cluster.nodes[VICTIM].peer_port);
+    while_dropping(&new_connections, &|| operator::symptoms::closed_peer_port_is_named(cluster))?;
+    println!("doctor and can-stop name a peer port that takes no new connections");
     Ok(())
 }
 

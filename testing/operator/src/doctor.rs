@@ -11,6 +11,9 @@ use crate::Machines;
 /// Findings about the machine of the run and its speed, which no fault explains.
 const ABOUT_THE_MACHINE: [&str; 5] = ["disk", "space", "files", "network", "clock source"];
 
+/// The crashes that a run has caused are rightly reported for ten minutes. They are no present fault.
+const ABOUT_THE_PAST: &str = "starts";
+
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Parts of the findings that doctor rightly still reports after the damaged files of the member `name` have been repaired.
@@ -60,7 +63,8 @@ fn until(machines: &impl Machines, failure: &str, is_true: impl Fn(&[String]) ->
 fn wrong_in(output: &str) -> anyhow::Result<Vec<String>> {
     let findings = output.lines().map(serde_json::from_str).collect::<Result<Vec<Value>, _>>()?;
     ensure!(!findings.is_empty(), "doctor prints nothing");
-    let counts =
-        |it: &&Value| it["verdict"] == "wrong" && ABOUT_THE_MACHINE.iter().all(|about| it["about"] != *about);
+    let is_ignored =
+        |about: &Value| about == ABOUT_THE_PAST || ABOUT_THE_MACHINE.iter().any(|it| about == it);
+    let counts = |it: &&Value| it["verdict"] == "wrong" && !is_ignored(&it["about"]);
     Ok(findings.iter().filter(counts).filter_map(|it| it["finding"].as_str()).map(str::to_owned).collect())
 }

@@ -37,6 +37,16 @@ pub fn lost_file_is_named(cluster: &Cluster) -> anyhow::Result<()> {
     doctor_forgets(cluster, finding)
 }
 
+/// While the victim's peer port takes no new connections, it still serves, but could not come back.
+pub fn closed_peer_port_is_named(cluster: &Cluster) -> anyhow::Result<()> {
+    let finding = format!("cannot open a new connection to {}", cluster.name(VICTIM));
+    let victim = cluster.althing(VICTIM);
+    until_ok("the quorum does not need the victim", || victim.run("members can-stop --quorum-only"))?;
+    let said = victim.output("members can-stop")?;
+    ensure!(said.contains("it could not come back") && said.contains(&finding), "can-stop says {said:?}");
+    doctor_names(cluster, &[&finding], &mut || Ok(())).map(drop)
+}
+
 /// Repeats `provoke` until each of `findings` is in a row that is marked as wrong. Returns the output.
 pub fn doctor_names(
     cluster: &Cluster,

@@ -81,12 +81,17 @@ impl Cluster for Connector {
         }
     }
 
+    fn has_restart_obstacle(&self, login: &Login) -> Result<bool, Failure> {
+        let status = runtime()?.block_on(self.client(login)?.try_member_status())?;
+        Ok(status.is_some_and(|status| !status.restart_obstacles.is_empty()))
+    }
+
     fn await_can_stop(&self, login: &Login, member: &str, wait: Duration) -> Result<(), Failure> {
-        let args = CanStopArgs { member: Some(member.to_owned()), wait: Some(wait) };
+        let args = CanStopArgs { member: Some(member.to_owned()), wait: Some(wait), quorum_only: false };
         if block_on(Box::pin(can_stop::run(&self.client(login)?, &args)))? == ExitCode::SUCCESS {
             return Ok(());
         }
-        Err(Failure::new(format_args!("{member} was not deployed, because it cannot stop"))
+        Err(Failure::new(format_args!("{member} was not restarted, because it cannot stop"))
             .next("althing doctor"))
     }
 

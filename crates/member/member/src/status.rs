@@ -39,6 +39,7 @@ impl Context {
             certificates.chain(dialing.and_then(|tls| Some(("peer client", tls.dialing.expires_at()?))));
         let mut groups = self.group_statuses();
         groups.retain(|group| group.keyspace != DEFAULT);
+        let unclean_starts = default.transport().starts().unclean_starts();
         let mut status = MemberStatus {
             release: Some(env!("CARGO_PKG_VERSION").to_owned()),
             models: self
@@ -83,6 +84,8 @@ impl Context {
             uptime_seconds: self.health.started.elapsed().as_secs(),
             silent_members: in_hex(&self.health.silent_members()),
             large_packets_lost_from: in_hex(&self.keyspaces.members_losing_large_packets()),
+            dial_errors: self.dial_errors(),
+            unclean_starts: unclean_starts.into_iter().map(|unix_ms| unix_ms as f64 / 1000.0).collect(),
             restart_obstacles,
             rereads_configuration: self.health.rehearsal.get().is_some(),
             rare_failures: self.health.rare_failures(),
@@ -92,6 +95,14 @@ impl Context {
         };
         replicas.iter().for_each(|replica| replica.handle.describe(&mut status));
         status
+    }
+
+    fn dial_errors(&self) -> Vec<(String, String)> {
+        let peers = self.keyspaces.default_store().metrics().peers();
+        peers
+            .iter()
+            .filter_map(|(id, peer)| Some((format!("{:x}", id.0), peer.dial_failure()?.error)))
+            .collect()
     }
 
     /// The gossip port is not for clients, and a Consul node on loopback is meant for none but its own machine's.

@@ -1,6 +1,6 @@
 //! What the leader has found out about its timeline and its destination, and the health conditions that follow from it.
 //!
-//! Any user can read a condition, so locations and the errors of the destination stay in the log.
+//! Any user can read a condition, so only `root` is shown locations and the errors of the destination.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +29,8 @@ pub(crate) struct Findings {
     pub(crate) missing_files: usize,
     /// The files that are no longer needed, and that could not be deleted.
     pub(crate) undeleted_files: usize,
+    /// The last error since an index was stored.
+    pub(crate) last_failure: Option<String>,
     obstacle: Option<Obstacle>,
     home: Option<Home>,
     stored: Option<Stored>,
@@ -59,11 +61,13 @@ impl Findings {
     }
 
     pub(crate) fn note_opened(&mut self, home: &Home) {
-        *self = Findings { home: Some(home.clone()), stored: self.stored.take(), ..Findings::default() };
+        let (stored, last_failure) = (self.stored.take(), self.last_failure.take());
+        *self = Findings { home: Some(home.clone()), stored, last_failure, ..Findings::default() };
     }
 
     pub(crate) fn note_stored(&mut self, location: String, home: &Home, index: Arc<Index>) {
         self.stored = Some(Stored { location, home: home.clone(), index });
+        self.last_failure = None;
     }
 
     /// `None` until this leader has stored an index.

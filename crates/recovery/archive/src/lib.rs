@@ -171,5 +171,6 @@ impl Archive {
     fn fail(&self, verb: &str, error: &Error) {
         tracing::error!("cannot {verb} the continuous archive: {}", with_sources(error));
         self.failures.add(1);
+        lock(&self.findings).last_failure = Some(format!("cannot {verb} it: {}", with_sources(error)));
     }
 }

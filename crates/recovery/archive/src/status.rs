@@ -73,11 +73,26 @@ impl Archive {
             Some(_) => format!("the archive lacks the last {}", in_seconds(lag)),
             None => format!("the archive lacks at least the {} since this member started", in_seconds(lag)),
         };
-        match self.settings().judge(lag) {
-            Lag::Kept => {}
-            Lag::Late => report.add(Condition::warning("archive_behind", cause, READ_THE_LOG)),
-            Lag::FarBehind => report.add(Condition::critical("archive_behind", cause, READ_THE_LOG)),
+        let mut condition = match self.settings().judge(lag) {
+            Lag::Kept => return,
+            Lag::Late => Condition::warning("archive_behind", cause, READ_THE_LOG),
+            Lag::FarBehind => Condition::critical("archive_behind", cause, READ_THE_LOG),
+        };
+        // Only the leader writes, so only it knows why.
+        if self.leads() {
+            let last_failure = lock(&self.findings).last_failure.clone();
+            match last_failure {
+                Some(error) => {
+                    condition.cause += ", and an attempt has failed";
+                    condition = condition.naming(error, self.cluster.host().users().is_enabled());
+                }
+                None => {
+                    condition.cause +=
+                        ", and no attempt has failed: the destination or a shard is slow, or hangs"
+                }
+            }
         }
+        report.add(condition);
     }
 }
 
@@ -121,7 +136,7 @@ impl Collector for Archive {
         );
     }
 
-    /// Any user can read a condition, so the errors of the destination stay in the log.
+    /// Any user can read a condition, so only `root` is shown the errors of the destination.
     fn report_health(&self, report: &mut Report) {
         if self.cluster.keyspaces().is_read_only() {
             return; // a mirror archives nothing

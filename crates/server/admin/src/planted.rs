@@ -7,4 +7,6 @@ sim_hooks::bugs! {
     CanStopTrustsReports,
     /// `doctor` finds nothing wrong while a firewall drops a port
     PortsAreNotTried,
+    /// `can-stop` approves the stop of a member whose peer port takes no new connections
+    PeersAreNotDialed,
 }

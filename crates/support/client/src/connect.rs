@@ -154,6 +154,12 @@ impl Client {
         self.endpoints.iter().map(alone).collect()
     }
 
+    /// A client of other endpoints, as [`authority`] returns them, with the same login.
+    #[must_use]
+    pub fn with_endpoints(&self, endpoints: &[String]) -> Client {
+        Client::new(endpoints, self.credentials.clone(), self.json).with_timeout(self.timeout)
+    }
+
     /// A client of the member at a URL, alone.
     ///
     /// # Errors
@@ -297,11 +303,9 @@ fn basic_authorization((name, password): &(String, String)) -> HeaderValue {
 mod tests {
     use super::*;
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn nobody_there_names_every_endpoint_and_what_to_do() {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        drop(listener);
+        let address = sim_test::free_address().to_string();
         let failure = Client::to(std::slice::from_ref(&address)).channel().await.unwrap_err().to_string();
         assert!(failure.contains(&address) && failure.contains("althing dev"), "{failure}");
     }

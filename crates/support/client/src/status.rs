@@ -13,6 +13,8 @@ use super::proto::pb;
 /// How one member is doing.
 #[derive(Clone, Debug)]
 pub struct ServerStatus {
+    /// The id of its cluster.
+    pub cluster: u64,
     /// Its id.
     pub member: u64,
     /// The member it believes to lead; 0: none.
@@ -78,6 +80,7 @@ impl From<pb::StatusResponse> for ServerStatus {
         // etcd, which names no consensus protocol, also charges freed space.
         let charged_bytes = if answer.consensus.is_empty() { answer.db_size } else { answer.db_size_in_use };
         ServerStatus {
+            cluster: answer.header.as_ref().map_or(0, |header| header.cluster_id),
             member: answer.header.as_ref().map_or(0, |header| header.member_id),
             leader: answer.leader,
             term: answer.raft_term,

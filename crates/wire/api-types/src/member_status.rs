@@ -85,6 +85,10 @@ pub struct MemberStatus {
     pub silent_members: Vec<String>,
     /// The ids of the members whose small packets reach it and whose large ones do not, in hexadecimal.
     pub large_packets_lost_from: Vec<String>,
+    /// The id of each member that it fails to dial, in hexadecimal, and the last error.
+    pub dial_errors: Vec<(String, String)>,
+    /// The times of its last starts that followed no clean stop.
+    pub unclean_starts: Vec<f64>,
     /// Why it could not start again, if it stopped now.
     pub restart_obstacles: Vec<String>,
     /// Whether it has read its configuration again to find them.

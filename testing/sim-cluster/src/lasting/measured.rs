@@ -31,7 +31,7 @@ pub enum Measured {
     StarvedLeader,
     /// `can-stop` is asked just after a disk hangs, and just after a member returns far behind.
     FreshFaults,
-    /// A file is lost; a command keeps failing; a firewall drops a port; then packets are lost; then the inodes run out.
+    /// A file is lost; a command keeps failing; a firewall drops a port, and new peer connections; then packets are lost; then the inodes run out.
     MachineFaults,
 }
 
@@ -85,6 +85,11 @@ fn machine_faults(site: &mut Site) -> anyhow::Result<()> {
     machine.set_port_blocked(port, true);
     measured::doctor_begins_with(&site.cluster, &format!("cannot reach the {} port", KEYSPACES[0]))?;
     machine.set_port_blocked(port, false);
+
+    let peer_port = site.cluster.nodes[VICTIM].peer_port;
+    machine.set_port_blocked(peer_port, true);
+    symptoms::closed_peer_port_is_named(&site.cluster)?;
+    machine.set_port_blocked(peer_port, false);
 
     let loss = disturb(site, &VICTIMS_LINKS, LOSSY);
     measured::doctor_begins_with(&site.cluster, "packets are lost")?;

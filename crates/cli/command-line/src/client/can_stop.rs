@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use admin::doctor::{Obstacle, obstacles_to_stopping};
+use admin::doctor::{Obstacle, StopScope, StopVerdict, judge_stop};
 use clap::Args;
 use client::Client;
 use client::members::{find_among, known_members};
@@ -23,6 +23,9 @@ pub struct CanStopArgs {
     /// Wait up to this long for the member to be safe to stop, such as 5m
     #[arg(long, value_name = "DURATION", value_parser = crate::duration::parse)]
     pub wait: Option<Duration>,
+    /// Do not check that it could start again and reach its peers, for a member that is not to come back
+    #[arg(long)]
+    pub quorum_only: bool,
 }
 
 /// Succeeds only if the member can stop.
@@ -40,11 +43,12 @@ pub async fn run(client: &Client, args: &CanStopArgs) -> Outcome {
     };
     let (started, member) = (Instant::now(), find_among(known_members(client).await?, &wanted)?);
     let name = if member.name.is_empty() { wanted } else { member.name };
+    let scope = if args.quorum_only { StopScope::Quorum } else { StopScope::QuorumAndReturn };
     let mut shown = None;
     loop {
-        let answer = obstacles_to_stopping(client, member.id).await;
+        let answer = judge_stop(client, member.id, scope).await;
         let waits_for = match &answer {
-            Ok(obstacles) => obstacles.first().map(|obstacle| obstacle.keyspace.clone()),
+            Ok(verdict) => verdict.obstacles.first().map(|obstacle| obstacle.keyspace.clone()),
             Err(_) => Some("an answer".to_owned()),
         };
         let Some(waits_for) = waits_for.filter(|_| args.wait.is_some_and(|wait| started.elapsed() < wait))
@@ -59,7 +63,8 @@ pub async fn run(client: &Client, args: &CanStopArgs) -> Outcome {
     }
 }
 
-fn print(client: &Client, name: &str, obstacles: &[Obstacle]) -> Outcome {
+fn print(client: &Client, name: &str, StopVerdict { obstacles, warnings }: &StopVerdict) -> Outcome {
+    warnings.iter().for_each(output::warning);
     if client.json {
         let listed: Vec<_> =
             obstacles.iter().map(|it| json!({ "keyspace": it.keyspace, "reason": it.reason })).collect();

@@ -23,6 +23,12 @@ pub trait Cluster {
     /// No member says.
     fn accepts_password(&self, login: &Login) -> Result<bool, Failure>;
 
+    /// Whether the member at the endpoints says that it could not start again, as with a broken configuration file.
+    ///
+    /// # Errors
+    /// It does not say.
+    fn has_restart_obstacle(&self, login: &Login) -> Result<bool, Failure>;
+
     /// Waits until every keyspace can do without the member.
     ///
     /// # Errors

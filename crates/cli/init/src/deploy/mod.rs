@@ -142,9 +142,17 @@ fn install_and_restart(
     wait: Duration,
 ) -> Result<(), Failure> {
     let name = &plan.name;
-    cluster.await_can_stop(&source.login(source.roster.members())?, name, wait)?;
-    install(source, plan)?;
+    let all = source.login(source.roster.members())?;
     let own = source.login(std::slice::from_ref(source.member(name)?))?;
+    // `can-stop` refuses a member whose files are broken, and only the new files can mend them. If the member cannot be asked, the usual
+    // order holds, which changes nothing before `can-stop` has agreed.
+    if !plan.changed().is_empty() && matches!(cluster.has_restart_obstacle(&own), Ok(true)) {
+        install(source, plan)?;
+        cluster.await_can_stop(&all, name, wait)?;
+    } else {
+        cluster.await_can_stop(&all, name, wait)?;
+        install(source, plan)?;
+    }
     let Err(failure) = source.machine(name).restart(wait).and_then(|()| cluster.await_serving(&own, wait))
     else {
         return output::line(format_args!("{name}: restarted")).map(drop);

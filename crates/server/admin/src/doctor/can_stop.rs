@@ -14,6 +14,7 @@ use sim_hooks::planted;
 
 use super::cluster::{BEHIND_MAX, needed};
 use super::facts::{Facts, Member};
+use super::peer_tests;
 
 /// A keyspace that would not serve.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,14 +67,13 @@ pub fn obstacles(facts: &Facts, stopped: u64) -> Vec<Obstacle> {
             _ => (name, reason.map(|reason| format!("{reason} (and {others} more shards of this keyspace)"))),
         })
         .chain(rings)
-        .chain(against_return(facts, stopped).into_iter().map(|reason| (DEFAULT.to_owned(), Some(reason))))
         .filter_map(|(keyspace, reason)| Some(Obstacle { keyspace, reason: reason? }))
         .collect()
 }
 
-/// Why a member that runs could not rejoin. Its connections outlive a certificate, and new ones do not.
-fn against_return(facts: &Facts, stopped: u64) -> Vec<String> {
-    let Some((_, own)) = facts.answering().find(|(member, _)| member.id == stopped) else {
+/// Why a member that runs could not rejoin. Its connections outlive a certificate, a name server and a firewall's rule, and new ones do not.
+pub fn against_return(facts: &Facts, stopped: u64) -> Vec<Obstacle> {
+    let Some((stopping, own)) = facts.answering().find(|(member, _)| member.id == stopped) else {
         return Vec::new();
     };
     let mut reasons = own.told.restart_obstacles.clone();
@@ -83,7 +83,21 @@ fn against_return(facts: &Facts, stopped: u64) -> Vec<String> {
             reasons.push(format!("the peer certificate of {}, or its CA, has expired", member.name));
         }
     }
-    reasons.into_iter().map(|reason| format!("it could not come back: {reason}")).collect()
+    // A link that is broken already gets no worse by a restart, which may be what mends it.
+    for (other, _) in facts.answering().filter(|(other, _)| !peer_tests::is_link_broken(stopping, other)) {
+        for (from, to) in [(stopping, other), (other, stopping)] {
+            let reason =
+                |error| format!("{} cannot open a new connection to {}: {error}", from.name, to.name);
+            reasons.extend(peer_tests::failure(facts, from, to).map(reason));
+        }
+    }
+    let mut reasons: Vec<_> =
+        reasons.iter().map(|reason| format!("it could not come back: {reason}")).collect();
+    let own_test = facts.peer_tests.iter().find(|test| test.asked == stopping.name);
+    if let Some(Err(why)) = own_test.map(|test| &test.outcome) {
+        reasons.push(format!("it may not come back: its connection test gave no result: {why}"));
+    }
+    reasons.into_iter().map(|reason| Obstacle { keyspace: DEFAULT.to_owned(), reason }).collect()
 }
 
 fn replicas_of_default(facts: &Facts) -> Vec<(&Member, GroupStatus)> {
@@ -236,11 +250,36 @@ mod tests {
         use crate::doctor::facts::testing::{change, healthy};
         let mut facts = healthy();
         change(&mut facts, 2, |state| state.told.restart_obstacles = vec!["its key file is gone".to_owned()]);
-        assert_eq!([1, 2].map(|id| obstacles(&facts, id).len()), [0, 1]);
+        assert_eq!([1, 2].map(|id| against_return(&facts, id).len()), [0, 1]);
         change(&mut facts, 3, |state| state.told.certificates = vec![("peer".to_owned(), -1.0)]);
         assert!(
-            obstacles(&facts, 1)[0].reason.ends_with("the peer certificate of n3, or its CA, has expired")
+            against_return(&facts, 1)[0]
+                .reason
+                .ends_with("the peer certificate of n3, or its CA, has expired")
         );
+    }
+
+    #[test]
+    fn a_member_whose_links_would_not_be_made_again_cannot_stop() {
+        let refusals = |facts: &Facts| [1, 2, 3].map(|id| against_return(facts, id).len());
+        let mut facts = peer_tests::testing::tested(healthy(), &[(1, 3)]);
+        assert_eq!(refusals(&facts), [1, 0, 1]);
+        assert!(
+            against_return(&facts, 3)[0].reason.ends_with("n1 cannot open a new connection to n3: timed out")
+        );
+        change(&mut facts, 1, |state| state.told.silent_members = vec![hex(3)]);
+        assert_eq!(refusals(&facts), [0, 0, 0], "the link is broken already");
+
+        facts.peer_tests[0].outcome = Ok(None);
+        facts.peer_tests[1].outcome = Err("no answer".to_owned());
+        assert_eq!(refusals(&facts), [0, 1, 0], "an earlier release is not held to be broken");
+    }
+
+    #[test]
+    fn a_member_that_is_down_keeps_no_other_from_coming_back() {
+        let mut facts = peer_tests::testing::tested(healthy(), &[(1, 3), (2, 3)]);
+        silence(&mut facts, 3, "refused");
+        assert_eq!([1, 2, 3].map(|id| against_return(&facts, id).len()), [0, 0, 0]);
     }
 
     #[test]

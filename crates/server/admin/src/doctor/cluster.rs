@@ -4,6 +4,7 @@ use consensus_dispatch::ProtocolName;
 use types::ColdSort;
 
 use super::facts::{Facts, Finding, Member, Origin};
+use super::peer_tests;
 use super::problems::{CONDITION, DISKS_HUNG, DISKS_SLOW, INODES_SHORT, LINKS_BROKEN, MEMBERS_DOWN};
 use client::{CallError, Cause};
 use report::escape::shell_word;
@@ -24,13 +25,19 @@ const QUOTA_REACHED: &str = "quota reached";
 
 /// What to do when members hold different states.
 const REPLACE_DIVERGED: &str =
-    "the diverged member exits and logs why: remove it with althing members remove, then add a new one";
+    "the diverged member exits and logs why: replace it with althing members replace";
 
 /// Everything about the cluster.
 pub fn findings(facts: &Facts) -> Vec<Finding> {
     let members = match &facts.members {
         Ok(members) => members,
-        Err(error) => return vec![unasked(error).critical()],
+        Err(error) => {
+            let finding = unasked(error).critical();
+            let Some(cause) = peer_tests::cause_of_outage(facts) else { return vec![finding] };
+            // The general advice ends with a repair, which would lose writes and mend nothing.
+            let remedy = Some("see the findings about the members' disks and connections".to_owned());
+            return vec![Finding { origin: Origin::EffectOf(cause), remedy, ..finding }];
+        }
     };
     let mut findings = vec![quorum(facts, members)];
     let is_any_answering = facts.answering().next().is_some();
@@ -205,7 +212,7 @@ fn complaints(facts: &Facts) -> Vec<Finding> {
         findings.extend(state.told.conditions.iter().map(|condition| of_condition(facts, member, condition)));
         if state.told.is_recovering {
             let what = format!("{name} cannot vote: its disk lost data or was replaced");
-            let next = "wait for the repair; if it does not finish, use althing members remove, then add";
+            let next = "wait for the repair; if it does not finish, stop it, and use althing members replace";
             findings.push(Finding::wrong("data", what, next));
         }
         if state.told.damaged_records > 0 {

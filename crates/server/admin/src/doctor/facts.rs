@@ -8,6 +8,8 @@ use api_types::placement::Placement;
 use client::CallError;
 use serving::health::Severity;
 
+use super::endpoints::{Endpoint, Identity};
+use super::peer_tests::AskedTest;
 use super::ports::TriedPort;
 
 /// Everything that findings follow from.
@@ -21,6 +23,10 @@ pub struct Facts {
     pub machine: Machine,
     /// Everybody who belongs to the cluster, or why that cannot be known.
     pub members: Result<Vec<Member>, CallError>,
+    /// Who answers at each of several endpoints.
+    pub endpoints: Vec<Endpoint>,
+    /// The members' attempts to open new connections to each other, if they were asked for them.
+    pub peer_tests: Vec<AskedTest>,
     /// Whether a linearizable read succeeded, which takes a quorum.
     pub has_quorum: bool,
     /// Whether the members that cannot be reached from here have all just answered another member, and so are not down.
@@ -70,6 +76,8 @@ pub struct Member {
     pub is_learner: bool,
     /// Whether it has ever announced its name.
     pub has_started: bool,
+    /// The URLs that it advertises to clients.
+    pub client_urls: Vec<String>,
     /// What it says, or why it does not.
     pub state: Result<State, CallError>,
 }
@@ -77,6 +85,8 @@ pub struct Member {
 /// How a member that answers is doing.
 #[derive(Clone, Debug, Default)]
 pub struct State {
+    /// Who it says that it is.
+    pub identity: Option<Identity>,
     /// How long an answer of it takes, in the median.
     pub round_trip: Duration,
     /// Whom it takes for the leader; 0: nobody.
@@ -244,9 +254,15 @@ impl Finding {
     }
 
     pub(super) fn concerning_member(self, member: &Member) -> Finding {
-        let subject =
-            Subject { kind: "member".to_owned(), id: format!("{:x}", member.id), name: member.name.clone() };
+        let subject = Subject { kind: "member".to_owned(), id: member.hex_id(), name: member.name.clone() };
         Finding { subject: Some(subject), ..self }
+    }
+}
+
+impl Member {
+    /// Its id, as the members' own reports spell it.
+    pub fn hex_id(&self) -> String {
+        format!("{:x}", self.id)
     }
 }
 
@@ -277,6 +293,7 @@ pub mod testing {
             name: format!("n{id}"),
             is_learner: false,
             has_started: true,
+            client_urls: Vec::new(),
             state: Ok(state()),
         };
         Facts {
@@ -288,6 +305,8 @@ pub mod testing {
                 disk: Some(disk(2)),
             },
             members: Ok((1..=3).map(member).collect()),
+            endpoints: Vec::new(),
+            peer_tests: Vec::new(),
             has_quorum: true,
             unreached_are_up: false,
             placement: None,

@@ -2,13 +2,15 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use super::facts::{Facts, Finding, Member, State};
+use super::endpoints::{self, Identity};
+use super::facts::{Facts, Finding, Machine, Member, State};
 use super::routes;
 use api_types::member_status::MemberStatus;
 use api_types::placement::Placement;
 use api_types::upgrade::{self, UpgradeStatus};
 use client::api::{ApiFailure, unless_not_found};
-use client::{CallError, Client, ServerStatus, members};
+use client::proto::pb;
+use client::{CallError, Cause, Client, ServerStatus, members};
 use futures_util::future::join_all;
 use report::failure::Failure;
 use serde_json::Value;
@@ -25,14 +27,42 @@ pub const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 /// # Errors
 /// Why nobody can be asked who they are.
 pub async fn examine(client: &Client) -> Result<Vec<Member>, CallError> {
-    let examine = async |member: client::proto::pb::Member| {
-        let state = ask_any(client, &member.client_urls).await;
-        let state = state.map(|state| State { peer_urls: member.peer_urls, ..state });
-        let has_started = !member.name.is_empty();
-        let name = if has_started { member.name } else { format!("{:x}", member.id) };
-        Member { id: member.id, name, is_learner: member.is_learner, has_started, state }
+    // One member's own list needs no quorum.
+    let list = client.try_read(&pb::MemberListRequest { linearizable: false }).await?;
+    let cluster = list.header.map_or(0, |header| header.cluster_id);
+    let examine = async |member: pb::Member| {
+        let pb::Member { id, name, is_learner, peer_urls, client_urls } = member;
+        let state = ask_any(client, &client_urls, Identity { cluster, member: id }).await;
+        let state = state.map(|state| State { peer_urls, ..state });
+        let has_started = !name.is_empty();
+        let name = if has_started { name } else { format!("{id:x}") };
+        Member { id, name, is_learner, has_started, client_urls, state }
     };
-    Ok(join_all(members::known_members(client).await?.into_iter().map(examine)).await)
+    Ok(join_all(list.members.into_iter().map(examine)).await)
+}
+
+/// The members and their replicas, for a command that acts on them. It measures neither the machine nor the quorum.
+///
+/// # Errors
+/// No endpoint tells who the members are or where the replicas are, or the endpoints belong to several clusters.
+pub async fn look(client: &Client) -> Result<Facts, Failure> {
+    let (endpoints, members) = tokio::join!(endpoints::identify(client), examine(client));
+    endpoints::require_one_cluster(&endpoints)?;
+    let members = members?;
+    Ok(Facts {
+        // A shard whose replicas have all failed shows only here.
+        placement: placement(client, &members).await?,
+        members: Ok(members),
+        endpoints,
+        peer_tests: Vec::new(),
+        heartbeat_interval: Duration::ZERO,
+        election_timeout: Duration::ZERO,
+        machine: Machine::default(),
+        has_quorum: false,
+        unreached_are_up: false,
+        upgrade: None,
+        own_certificate: None,
+    })
 }
 
 /// Whether the cluster answers a linearizable read.
@@ -84,11 +114,11 @@ pub async fn unreached_are_up(client: &Client, members: &[Member]) -> bool {
 }
 
 /// Asks a member at the first of its URLs that works from here.
-async fn ask_any(client: &Client, urls: &[String]) -> Result<State, CallError> {
+async fn ask_any(client: &Client, urls: &[String], listed: Identity) -> Result<State, CallError> {
     let mut state = Err(CallError::unreachable("it has never started"));
     for url in urls {
         state = match client.at(url) {
-            Ok(alone) => ask(&alone).await,
+            Ok(alone) => ask(&alone).await.and_then(|state| check_identity(url, listed, state)),
             Err(failure) => Err(CallError::unreachable(failure.what())),
         };
         if let Ok(state) = &mut state {
@@ -98,6 +128,21 @@ async fn ask_any(client: &Client, urls: &[String]) -> Result<State, CallError> {
         }
     }
     state
+}
+
+/// Another process at a member's URL must not pass for that member. A proxy of etcd's tells no ids.
+fn check_identity(url: &str, listed: Identity, state: State) -> Result<State, CallError> {
+    let Some(Identity { cluster, member }) = state.identity else { return Ok(state) };
+    let differs = |one: u64, other: u64| one != other && one != 0 && other != 0;
+    let (who, advice) = if differs(cluster, listed.cluster) {
+        let advice = "save what clients wrote to that process, stop it, and use althing members replace";
+        (format!("a member of another cluster, {cluster:x}"), advice)
+    } else if differs(member, listed.member) {
+        (format!("another member, {member:x}"), "give each member an --advertise-client-urls of its own")
+    } else {
+        return Ok(state);
+    };
+    Err(CallError::new(Cause::Refused, format_args!("its URL {url} is answered by {who}"), Some(advice)))
 }
 
 pub async fn ask(member: &Client) -> Result<State, CallError> {
@@ -122,6 +167,7 @@ pub async fn ask(member: &Client) -> Result<State, CallError> {
 /// Joins a member's answer to etcd's `Status` with its own status, which it wrote at about `told_at`.
 pub fn state(status: ServerStatus, round_trip: Duration, told: MemberStatus, told_at: SystemTime) -> State {
     State {
+        identity: Some(Identity { cluster: status.cluster, member: status.member }),
         round_trip,
         leader: status.leader,
         committed: status.index,
@@ -134,5 +180,21 @@ pub fn state(status: ServerStatus, round_trip: Duration, told: MemberStatus, tol
         told,
         told_at: timing::unix_time(told_at).as_secs_f64(),
         ..State::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_that_another_process_answers_does_not_count_for_its_member() {
+        let answered_by = |cluster, member| {
+            let state = State { identity: Some(Identity { cluster, member }), ..State::default() };
+            check_identity("u", Identity { cluster: 7, member: 3 }, state).err().map(|error| error.detail)
+        };
+        assert_eq!([answered_by(7, 3), answered_by(0, 0)], [None, None]);
+        assert_eq!(answered_by(9, 3).unwrap(), "its URL u is answered by a member of another cluster, 9");
+        assert_eq!(answered_by(7, 1).unwrap(), "its URL u is answered by another member, 1");
     }
 }

@@ -15,6 +15,7 @@ mod cluster;
 mod commit_tests;
 mod conditions;
 mod coverage;
+mod endpoints;
 mod eventual;
 mod facts;
 mod healing;
@@ -22,11 +23,14 @@ mod keyspaces;
 mod legacy;
 mod machine;
 mod members;
+mod peer_tests;
 mod ports;
 mod problems;
+mod replacing;
 mod root_causes;
 mod routes;
 mod settings;
+mod starts;
 mod stopping;
 mod upgrade;
 mod zones;
@@ -45,8 +49,9 @@ pub use can_stop::Obstacle;
 use facts::Facts;
 pub use facts::{Finding, Verdict};
 pub use problems::{Problem, problems};
+pub use replacing::{running_members, shortfall_of_member};
 pub use routes::DoctorRoutes;
-pub use stopping::obstacles_to_stopping;
+pub use stopping::{StopScope, StopVerdict, judge_stop};
 
 /// Assumed of etcd and of earlier releases, which do not tell their timing.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
@@ -90,11 +95,19 @@ pub fn examine<'a>(
 ) -> BoxFuture<'a, Result<Vec<Finding>, Failure>> {
     Box::pin(async move {
         let machine = machine::examine(data_dir)?;
-        let mut members = members::examine(client).await;
+        let (endpoints, mut members) = tokio::join!(endpoints::identify(client), members::examine(client));
+        // Whichever endpoint has answered first, the findings are about the cluster that most of them belong to.
+        let mut client = client.clone();
+        if let [(_, most), _, ..] = &endpoints::clusters(&endpoints)[..] {
+            client = client.with_endpoints(most);
+            members = members::examine(&client).await;
+        }
+        let client = &client;
         if tries_ports && let Ok(members) = &mut members {
             ports::try_all(members).await;
         }
-        let has_quorum = members.is_ok() && members::has_quorum(client).await;
+        let has_quorum = async { members.is_ok() && members::has_quorum(client).await };
+        let (has_quorum, peer_tests) = tokio::join!(has_quorum, peer_tests::run(client, &members));
         let timing = timing.or_told_by(members.as_deref().unwrap_or_default());
         let seen = members.as_deref().unwrap_or_default();
         let mut unasked = Vec::new();
@@ -120,6 +133,8 @@ pub fn examine<'a>(
             upgrade,
             placement,
             members,
+            endpoints,
+            peer_tests,
             own_certificate: client.certificate_expires_at().map(facts::seconds_until),
         };
         let mut findings = [findings(&facts), unasked].concat();
@@ -130,8 +145,9 @@ pub fn examine<'a>(
 
 /// Everything that there is to say, the cluster first.
 fn findings(facts: &Facts) -> Vec<Finding> {
-    let found = cluster::findings(facts)
+    let found = endpoints::findings(facts)
         .into_iter()
+        .chain(cluster::findings(facts))
         .chain(members::unread_statuses(facts))
         .chain(keyspaces::findings(facts))
         .chain(eventual::findings(facts))
@@ -141,7 +157,9 @@ fn findings(facts: &Facts) -> Vec<Finding> {
         .chain(ports::findings(facts))
         .chain(settings::findings(facts))
         .chain(coverage::findings(facts))
-        .chain(conditions::findings(facts));
+        .chain(conditions::findings(facts))
+        .chain(peer_tests::findings(facts))
+        .chain(starts::findings(facts));
     root_causes::explain(facts, found.collect())
 }
 
@@ -174,7 +192,14 @@ mod tests {
         let members = [Some(5000), None, Some(3000)].map(|election_timeout_ms| {
             let told = MemberStatus { election_timeout_ms, ..MemberStatus::default() };
             let state = Ok(facts::State { told, ..facts::State::default() });
-            facts::Member { id: 1, name: String::new(), is_learner: false, has_started: true, state }
+            facts::Member {
+                id: 1,
+                name: String::new(),
+                is_learner: false,
+                has_started: true,
+                client_urls: Vec::new(),
+                state,
+            }
         });
         assert_eq!(Timing::default().or_told_by(&members).election_timeout, Some(Duration::from_secs(3)));
         let given = Timing { election_timeout: Some(Duration::from_secs(9)), heartbeat_interval: None };

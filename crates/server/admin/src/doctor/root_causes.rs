@@ -3,6 +3,7 @@
 use types::ColdSort;
 
 use super::facts::{Facts, Finding, Origin};
+use super::peer_tests;
 use super::ports::PORTS_UNREACHED;
 use super::problems::{CPU_SHORT, MEMBERS_DOWN, PACKETS_LOST};
 
@@ -14,7 +15,7 @@ const OUTLIER_FACTOR: f64 = 4.0;
 const RETRANSMITTED_SHARE: f64 = 0.05;
 
 /// The topics and the conditions that either cause can explain.
-const EXPLAINED_TOPICS: [&str; 2] = ["network", "progress"];
+const EXPLAINED_TOPICS: [&str; 3] = ["network", "progress", peer_tests::ABOUT];
 const EXPLAINED_CONDITIONS: [&str; 3] = ["commits_slow", "replica_stalled", "replica_stuck"];
 
 /// Puts the root causes before the other `findings`.

@@ -96,6 +96,8 @@ impl DoctorRoutes {
             election_timeout: self.election_timeout,
             machine: machine::examine(None).map_err(ApiError::internal)?,
             members: Ok(members),
+            endpoints: Vec::new(),
+            peer_tests: Vec::new(),
             has_quorum,
             unreached_are_up: false,
             own_certificate: None,
@@ -131,7 +133,7 @@ impl DoctorRoutes {
                 };
                 let (is_learner, has_started) = (member.is_learner(), member.is_started());
                 let name = if has_started { member.name } else { format!("{id:x}") };
-                Member { id, name, is_learner, has_started, state }
+                Member { id, name, is_learner, has_started, client_urls: member.client_urls, state }
             };
         members.into_iter().zip(answers).map(examine).collect()
     }

@@ -14,47 +14,66 @@ use report::failure::Failure;
 use sim_hooks::{planted, reached};
 
 use super::can_stop::{self, Obstacle};
-use super::facts::{Facts, Machine};
+use super::facts::Facts;
 use super::keyspaces::keyspace_of;
-use super::{commit_tests, members};
+use super::{commit_tests, members, peer_tests, starts};
 
 /// No further look begins after this long.
 const RETRY_TIME: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// The keyspaces that would not serve without the member `id`, and what would keep it from coming back.
-/// If the members' reports show no obstacle, the remaining members must each commit an empty entry.
+/// What must hold for a member to stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StopScope {
+    /// Every keyspace keeps its quorum.
+    Quorum,
+    /// The member could also start again, and reach its peers.
+    QuorumAndReturn,
+}
+
+/// Whether a member can stop.
+#[derive(Clone, Debug, Default)]
+pub struct StopVerdict {
+    /// Empty if it can.
+    pub obstacles: Vec<Obstacle>,
+    /// What could not be tried, and what only hints at a risk.
+    pub warnings: Vec<String>,
+}
+
+/// Finds the keyspaces that would not serve without the member `id`, and what would keep it from coming back.
+/// If the members' reports show no obstacle, the remaining members must each commit an empty entry, and all must dial each other.
 ///
 /// # Errors
-/// No endpoint tells who the members are, or where the replicas are.
-pub fn obstacles_to_stopping(client: &Client, id: u64) -> BoxFuture<'_, Result<Vec<Obstacle>, Failure>> {
-    Box::pin(look_until_settled(move || look(client, id), || ready_keyspaces(client)))
+/// No endpoint tells who the members are or where the replicas are, or the endpoints belong to several clusters.
+pub fn judge_stop(client: &Client, id: u64, scope: StopScope) -> BoxFuture<'_, Result<StopVerdict, Failure>> {
+    Box::pin(look_until_settled(move || look(client, id, scope), || ready_keyspaces(client)))
 }
 
 /// Looks again until an obstacle is about a keyspace that was ready both before and after the look.
 async fn look_until_settled<L, R>(
     mut look: impl FnMut() -> L,
     mut list_ready: impl FnMut() -> R,
-) -> Result<Vec<Obstacle>, Failure>
+) -> Result<StopVerdict, Failure>
 where
-    L: Future<Output = Result<Vec<Obstacle>, Failure>>,
+    L: Future<Output = Result<StopVerdict, Failure>>,
     R: Future<Output = Result<BTreeSet<String>, ApiFailure>>,
 {
     let deadline = Instant::now() + RETRY_TIME;
     let mut ready_before = BTreeSet::new();
     loop {
-        let obstacles = look().await?;
+        let verdict = look().await?;
+        let obstacles = &verdict.obstacles;
         if obstacles.is_empty()
             || obstacles.iter().any(|it| it.keyspace == DEFAULT)
             || Instant::now() >= deadline
         {
-            return Ok(obstacles);
+            return Ok(verdict);
         }
         // Without the list, the refusal stands.
-        let Ok(ready) = list_ready().await else { return Ok(obstacles) };
+        let Ok(ready) = list_ready().await else { return Ok(verdict) };
         let is_settled = |keyspace: &str| ready_before.contains(keyspace) && ready.contains(keyspace);
         if obstacles.iter().any(|obstacle| is_settled(keyspace_of(&obstacle.keyspace))) {
-            return Ok(obstacles);
+            return Ok(verdict);
         }
         reached!("can-stop meets a keyspace that comes or goes", if obstacles.iter().any(|it| !ready.contains(keyspace_of(&it.keyspace))));
         ready_before = ready;
@@ -62,25 +81,27 @@ where
     }
 }
 
-async fn look(client: &Client, id: u64) -> Result<Vec<Obstacle>, Failure> {
-    let members = members::examine(client).await?;
-    let mut facts = Facts {
-        // A shard whose replicas have all failed shows only here.
-        placement: members::placement(client, &members).await?,
-        members: Ok(members),
-        heartbeat_interval: Duration::ZERO,
-        election_timeout: Duration::ZERO,
-        machine: Machine::default(),
-        has_quorum: false,
-        unreached_are_up: false,
-        upgrade: None,
-        own_certificate: None,
-    };
-    planted!(CanStopTrustsReports => return Ok(can_stop::obstacles(&facts, id)));
-    if can_stop::obstacles(&facts, id).is_empty() {
+async fn look(client: &Client, id: u64, scope: StopScope) -> Result<StopVerdict, Failure> {
+    let mut facts = members::look(client).await?;
+    planted!(CanStopTrustsReports => return Ok(judge(&facts, id, scope)));
+    if judge(&facts, id, scope).obstacles.is_empty() {
+        if scope == StopScope::QuorumAndReturn {
+            facts.peer_tests = peer_tests::run(client, &facts.members).await;
+        }
+        // These come last, so that the proof of the quorum is as fresh as can be.
         commit_tests::run(client, &mut facts, id).await;
     }
-    Ok(can_stop::obstacles(&facts, id))
+    Ok(judge(&facts, id, scope))
+}
+
+fn judge(facts: &Facts, id: u64, scope: StopScope) -> StopVerdict {
+    let mut obstacles = can_stop::obstacles(facts, id);
+    if scope == StopScope::QuorumAndReturn {
+        obstacles.extend(can_stop::against_return(facts, id));
+    }
+    // Earlier crashes do not prove another, so they refuse nothing.
+    let crashes = starts::findings(facts).into_iter().filter(|it| it.severity.is_some()).map(|it| it.what);
+    StopVerdict { obstacles, warnings: crashes.chain(peer_tests::untested(facts)).collect() }
 }
 
 async fn ready_keyspaces(client: &Client) -> Result<BTreeSet<String>, ApiFailure> {
@@ -112,12 +133,15 @@ mod tests {
         let mut looks = looks.iter();
         let mut lists = lists.iter();
         let obstacle = |name: &str| Obstacle { keyspace: name.to_owned(), reason: String::new() };
-        let look = || ready(Ok(looks.next().unwrap().split_whitespace().map(obstacle).collect()));
+        let look = || {
+            let obstacles = looks.next().unwrap().split_whitespace().map(obstacle).collect();
+            ready(Ok(StopVerdict { obstacles, ..StopVerdict::default() }))
+        };
         let list = || {
             let names = lists.next().ok_or(ApiFailure::Lost("no answer".to_owned()));
             ready(names.map(|names| names.split_whitespace().map(str::to_owned).collect()))
         };
-        let obstacles = look_until_settled(look, list).await.unwrap();
+        let obstacles = look_until_settled(look, list).await.unwrap().obstacles;
         assert_eq!(looks.next(), None);
         Vec::from_iter(obstacles.into_iter().map(|it| it.keyspace)).join(" ")
     }
