@@ -17,6 +17,10 @@ const TURN: Duration = Duration::from_millis(250);
 /// The same for a member whose writes have run before its turn. It keeps its place in case it has a script too, but most have none.
 const SPARE_TURN: Duration = Duration::from_millis(20);
 
+/// A turn also ends after so many scripts out of turn. A member that has restarted does not know the line, and could otherwise keep the
+/// shard so busy that the turn of a dead member never runs out, while those behind it wait.
+const PASSED_OVER_MAX: u32 = 4;
+
 /// Who has proposed a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Member {
@@ -63,6 +67,8 @@ pub struct Turns {
     line: VecDeque<(Member, Duration)>,
     /// When the turn of the first of them began.
     turn_since: Time,
+    /// The member that was first at the last script out of turn, and how often it has been passed over in a row.
+    passed_over: Option<(Member, u32)>,
     bugs: Bugs,
 }
 
@@ -93,12 +99,14 @@ impl Turns {
                 (Effect::TurnedAway, None) => self.line.push_back((member, TURN)),
                 (Effect::TurnedAway, Some(place)) => self.line[place].1 = TURN,
                 (Effect::TookHold, _) => {
+                    self.pass_over_first(member);
                     self.line.retain(|(waiting, _)| *waiting != member);
                     (self.holder, is_held) = (Some(member), hold.is_some());
                     self.turn_since = now;
                 }
                 (Effect::Ran, Some(0)) if !is_held => {
                     self.line.pop_front();
+                    self.passed_over = None;
                     self.turn_since = now;
                 }
                 (Effect::Ran, Some(place)) if !is_held => self.line[place].1 = SPARE_TURN,
@@ -129,6 +137,17 @@ impl Turns {
     /// Whether the shard is not held, and no member waits for its turn.
     pub fn is_idle(&self) -> bool {
         self.hold.is_none() && self.line.is_empty()
+    }
+
+    fn pass_over_first(&mut self, holder: Member) {
+        let before = self.passed_over.take();
+        let Some(&(first, _)) = self.line.front().filter(|(first, _)| *first != holder) else { return };
+        let count = before.filter(|(member, _)| *member == first).map_or(1, |(_, count)| count + 1);
+        if count < PASSED_OVER_MAX {
+            self.passed_over = Some((first, count));
+        } else {
+            self.line.pop_front();
+        }
     }
 
     fn end_unused_turns(&mut self, now: Time) {
@@ -176,6 +195,17 @@ mod tests {
         assert_eq!(apply(turns, &[(This, TurnedAway)], HELD), Hold::Taken { id: 7, needs_claim: false });
         assert_eq!(apply(turns, &[(Other(2), Ran)], None), Hold::OthersTurn);
         assert_eq!(turns.poll(NOW + TURN), Hold::Free);
+    }
+
+    #[test]
+    fn scripts_out_of_turn_do_not_keep_a_dead_member_first() {
+        let turns = &mut Turns::default();
+        apply(turns, &[(Other(2), TookHold), (Other(3), TurnedAway), (This, TurnedAway)], HELD);
+        for _ in 0..PASSED_OVER_MAX {
+            assert_eq!(apply(turns, &[(Other(2), Ran)], None), Hold::OthersTurn);
+            apply(turns, &[(Other(2), TookHold)], HELD);
+        }
+        assert_eq!(apply(turns, &[(Other(2), Ran)], None), Hold::Free);
     }
 
     #[test]

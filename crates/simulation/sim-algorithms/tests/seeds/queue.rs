@@ -16,6 +16,12 @@ fn the_queues_hold_through_pauses_and_crashes() {
     assert!(figure(Queue, &run_seeds(&Options::new(Queue), 12), "dropped") >= 100.0);
 }
 
+/// Two members restart while a dead one is first in the line after a script.
+#[test]
+fn restarted_members_do_not_starve_the_scripts_of_another() {
+    assert_eq!(failed_check(&Options::new(Queue), 14), None);
+}
+
 #[test]
 fn at_twice_the_capacity_nearly_all_work_is_useful() {
     for seed in [COSTLY, LARGE, SCRIPTS] {
