@@ -75,7 +75,7 @@ pub trait Core:
     /// previous one, such as the vote.
     fn settle(&mut self, is_new: bool);
 
-    /// Called when the election timer fires and this replica may campaign.
+    /// Called when the election timer fires and this replica may campaign. Ask [`Replica::wait_for_round`] before starting an election.
     fn miss_leader(&mut self, now: Now, out: &mut Out<Self>);
 
     /// Called when the leader transfers leadership to this replica, provided that this replica may campaign.
@@ -160,7 +160,7 @@ pub trait Core:
             },
             Input::Timer => self.on_timer(now, out),
             Input::Durable { upto } => {
-                self.writes.durable(now.mono, upto);
+                self.note_durable(now, upto);
                 self.on_written(now, out);
                 self.try_commit();
             }

@@ -63,6 +63,7 @@
 //! | `message`, `record` | the shared messages and durable state |
 //! | `log`, `writes` | the log in memory; the queue of disk writes |
 //! | `election_timer` | election timeouts, and becoming a follower |
+//! | `election_round` | waiting for the disks during an election, and backing off |
 //! | `propose` | turning commands into entries, and forwarding them to the leader |
 //! | `replicate`, `progress` | the leader's side of replication, and its record of each peer |
 //! | `append` | the follower's side of replication |

@@ -95,4 +95,12 @@ types::bank! {
     "bandwidth" ProbesWithEntries,
     /// Chunks of a checkpoint are sent again while they are still on their way (Althing 0.5.0).
     "bandwidth" RepeatsSlowChunks,
+    /// An election must end within one timeout, however long its syncs take (Althing 0.7.0).
+    "liveness" ElectionIgnoresDisks,
+    /// A failed election does not lengthen the next one, so a fast candidate never waits for a slow voter (Althing 0.7.0).
+    "liveness" ElectionNeverBacksOff,
+    /// The reply to a heartbeat waits for every write of the meta record, so a leader of slow followers steps down (Althing 0.7.0).
+    "liveness" HeartbeatsWaitForDisk,
+    /// A leader with a slow disk hands over to a voter that is as slow, and resumes before that voter has written its vote (Althing 0.7.0).
+    "liveness" TransferIgnoresDisks,
 }

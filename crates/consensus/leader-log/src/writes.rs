@@ -55,6 +55,8 @@ pub struct Writes {
     busy_since: Option<Time>,
     /// The last write that holds the meta record.
     meta: WriteSeq,
+    /// The last of those that may have changed the epoch, or this replica's right to count in quorums.
+    epoch: WriteSeq,
     /// The writes in flight, each with the slot up to which the log is durable once it completes. A truncation lowers these slots, so
     /// that an earlier write does not make a slot look durable that has since been overwritten.
     log: VecDeque<(WriteSeq, Slot)>,
@@ -127,6 +129,13 @@ impl Writes {
 
     /// Adds the meta record to the next write, and makes [`gate_meta`](Writes::gate_meta) wait for it.
     pub fn save_meta(&mut self) {
+        self.save_meta_in_epoch();
+        self.epoch = self.meta;
+    }
+
+    /// Like [`save_meta`](Writes::save_meta), for a change that only describes the log, so that [`gate_epoch`](Writes::gate_epoch) need
+    /// not wait for it.
+    pub fn save_meta_in_epoch(&mut self) {
         self.meta_due = true;
         self.meta = self.issued.next();
     }
@@ -162,6 +171,13 @@ impl Writes {
     #[inline]
     pub fn gate_meta(&self) -> WriteSeq {
         if self.meta <= self.durable { WriteSeq::NONE } else { self.meta }
+    }
+
+    /// The write after which the current epoch is durable. Replies to heartbeats wait for nothing else: a leader would take a follower
+    /// with a slow disk for a dead one, and step down.
+    #[inline]
+    pub fn gate_epoch(&self) -> WriteSeq {
+        if self.epoch <= self.durable { WriteSeq::NONE } else { self.epoch }
     }
 
     /// The last slot up to which the log is durable.
@@ -217,6 +233,7 @@ impl Hash for Writes {
             self.ops.len(),
             self.meta_due,
             ahead(self.meta),
+            ahead(self.epoch),
             self.durable_slot,
             self.log.len(),
         )
@@ -299,6 +316,17 @@ mod tests {
         assert!(matches!(&ops[..], [LogOp::Put(Slot(1), _)]) && !writes.takes_meta());
         writes.durable(Time(0), WriteSeq(1));
         assert_eq!(writes.gate_meta(), WriteSeq::NONE);
+    }
+
+    #[test]
+    fn the_epoch_does_not_wait_for_a_later_change_within_it() {
+        let mut writes = Writes::new(Slot(0));
+        writes.save_meta();
+        writes.take(Time(0));
+        writes.save_meta_in_epoch();
+        assert_eq!((writes.gate_epoch(), writes.gate_meta()), (WriteSeq(1), WriteSeq(2)));
+        writes.durable(Time(0), WriteSeq(1));
+        assert_eq!((writes.gate_epoch(), writes.gate_meta()), (WriteSeq::NONE, WriteSeq(2)));
     }
 
     #[test]

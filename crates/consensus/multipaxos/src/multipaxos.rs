@@ -114,7 +114,9 @@ impl Core for MultiPaxos {
 
     /// The election timer has expired.
     fn miss_leader(&mut self, now: Now, out: &mut Out<MultiPaxos>) {
-        self.start_pre_vote(now, out);
+        if !self.wait_for_round(now) {
+            self.start_pre_vote(now, out);
+        }
     }
 
     /// A leadership transfer skips the pre-vote, which would fail because the acceptors still hear the old leader.

@@ -99,6 +99,8 @@ pub struct Pbft {
     pub(crate) fetches: Fetches,
     /// The messages that the next flush sends.
     pub(crate) outbox: Outbox,
+    /// Whether the disk is an old copy, and it is not known yet up to which slot this replica may have voted.
+    pub(crate) has_unbounded_loss: bool,
     /// The role, view and leader that the driver was last told.
     announced: Option<(Role, u64, Option<NodeId>)>,
 }
@@ -129,7 +131,7 @@ impl Protocol for Pbft {
         match input {
             Input::Recv { from, message } => self.receive(now, from, message, out),
             Input::Timer => self.on_timer(now),
-            Input::Durable { upto } => self.writes.durable(upto),
+            Input::Durable { upto } => self.writes.durable(now.mono, upto),
             // The whole log is in memory, so nothing is read back. Failures are detected by timers, not by connections.
             Input::LogRead { .. } | Input::Unreachable { .. } => {}
             Input::Request(request) => self.on_request(now, request, out),
@@ -144,11 +146,13 @@ impl Protocol for Pbft {
         self.fetch_missing();
         self.restore_integrity();
         self.compact(out);
-        if let Some((seq, ops)) = self.writes.take(&self.meta, &self.log, &self.config.common.membership) {
+        if let Some((seq, ops)) =
+            self.writes.take(now.mono, &self.meta, &self.log, &self.config.common.membership)
+        {
             out.actions.push(Action::Persist { seq, ops });
         }
         self.send_all(out);
-        self.execute(out);
+        self.execute(now, out);
         self.update_view_timer(now);
         self.announce(out);
     }
@@ -287,6 +291,7 @@ impl Pbft {
     }
 
     fn on_timer(&mut self, now: Now) {
+        self.writes.observe(now.mono);
         self.relay_overdue_requests(now);
         self.check_view_timer(now);
         self.send_status(now);
@@ -358,6 +363,7 @@ impl Pbft {
             execution_reports: ExecutionReports::new(),
             snapshots: Snapshots::new(rng.next_u64() >> 1),
             peers: Peers::new(now.mono),
+            has_unbounded_loss: config.common.has_old_disk,
             config,
             meta,
             log,

@@ -34,4 +34,6 @@ types::bank! {
     "early release" LeavesViewEarly,
     /// Damaged records are treated as a shorter log ("Protocol-Aware Recovery", FAST'18).
     "corruption" DamageIsForgotten,
+    /// The view timer runs while a replica waits for disks, so slow ones cause one view change after another (Althing 0.7.0).
+    "liveness" ViewTimerIgnoresDisks,
 }

@@ -65,7 +65,9 @@ impl Core for Raft {
 
     /// The election timer has expired.
     fn miss_leader(&mut self, now: Now, out: &mut Out<Raft>) {
-        self.start_pre_vote(now, out);
+        if !self.wait_for_round(now) {
+            self.start_pre_vote(now, out);
+        }
     }
 
     /// The leader has sent `TimeoutNow`. A transfer skips the pre-vote, which would fail because the voters still hear that leader.

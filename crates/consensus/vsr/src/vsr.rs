@@ -97,7 +97,9 @@ impl Core for Vsr {
 
     /// The election timer has expired.
     fn miss_leader(&mut self, now: Now, out: &mut Out<Vsr>) {
-        self.on_primary_timeout(now, out);
+        if !self.wait_for_round(now) {
+            self.on_primary_timeout(now, out);
+        }
     }
 
     /// A leadership transfer skips StartViewChange, which would fail because the backups still hear the old primary.

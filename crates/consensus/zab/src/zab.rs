@@ -112,7 +112,11 @@ impl Core for Zab {
             Campaign::Looking(_) => self.on_election_tick(now, out),
             Campaign::Discovering(_) => self.on_discovery_tick(now, out),
             Campaign::Elected => self.draw_deadline(now), // only our own disk is slow: keep waiting
-            Campaign::None | Campaign::Accepted { .. } => self.start_election(now, out),
+            Campaign::None | Campaign::Accepted { .. } => {
+                if !self.wait_for_round(now) {
+                    self.start_election(now, out);
+                }
+            }
         }
     }
 
@@ -144,6 +148,11 @@ impl Core for Zab {
     /// A write has become durable. It may hold an elected leader's currentEpoch.
     fn on_written(&mut self, now: Now, _out: &mut Out<Zab>) {
         self.lead_if_durable(now);
+        // The write may have postponed the timer, but during an election and discovery the timer paces retransmissions.
+        if matches!(self.campaign, Campaign::Looking(_) | Campaign::Discovering(_)) {
+            let resend_at = now.mono + self.config.heartbeat_interval;
+            self.election_timer.deadline = self.election_timer.deadline.min(resend_at);
+        }
     }
 
     /// Runs at the end of each batch of inputs, before the batch's disk write is issued.

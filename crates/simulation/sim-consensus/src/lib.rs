@@ -43,6 +43,8 @@ mod setup;
 mod shadow;
 mod shared;
 mod shrink;
+#[cfg(all(test, development))]
+mod slow_disks;
 pub mod sweep;
 mod twins;
 mod watchers;

@@ -256,9 +256,16 @@ impl Replica {
             let verified = self.following.verified;
             let (epoch, by, clock, priority) = (self.epoch, self.stamp, now.mono, self.config.priority);
             let message = Common::HeartbeatAck { epoch, by, round, verified, sent, clock, priority };
-            let after = self.gate_meta();
+            let needed = self.writes.gate_epoch();
+            let after = needed;
             planted!(AnswersHeartbeatsEarly in self.config => let after = WriteSeq::NONE);
-            self.send_reply(from, message, after, out);
+            planted!(HeartbeatsWaitForDisk in self.config => let after = self.gate_meta());
+            assert_invariant!(
+                after >= needed,
+                DurableBeforeReply,
+                "a reply in {epoch:?} waits for {after:?}, not for {needed:?}"
+            );
+            self.send_control(from, message, after, out);
         }
     }
 

@@ -224,7 +224,7 @@ impl Replica {
             self.log.compact_to(upto);
             self.writes.compact_to(upto);
             // Save the latest entry timestamp with the other durable state, because a restart cannot read it from deleted entries.
-            self.save_meta();
+            self.writes.save_meta_in_epoch();
         }
     }
 }

@@ -4,7 +4,8 @@
 //! behaviour that only a simulator switches on.
 //!
 //! Each message from the leader restarts the timer, with a wait drawn from `[T, 2T)`, where `T` is the election timeout. When it
-//! fires, the protocol starts an election. If the connection to the leader breaks, the wait shrinks to a few heartbeat intervals.
+//! fires, the protocol starts an election. If the connection to the leader breaks, the wait shrinks to a few heartbeat intervals. An
+//! election that is under way can postpone the timer: see `election_round`.
 
 use std::time::Duration;
 
@@ -60,6 +61,7 @@ impl Replica {
     /// Restarts the timer after a message from the current leader.
     pub(crate) fn note_leader(&mut self, now: Now) {
         self.quiescent = false;
+        self.election_rounds.count = 0;
         self.election_timer.contact = Some(now.mono);
         self.election_timer.deadline = now.mono + self.election_timer.wait;
     }
@@ -68,6 +70,7 @@ impl Replica {
     pub(crate) fn enter_epoch(&mut self, epoch: Epoch) {
         assert_invariant!(epoch > self.epoch, EpochNeverFalls, "entering {epoch:?} from {:?}", self.epoch);
         self.epoch = epoch;
+        self.election_rounds.begin();
         // If this replica's log is being repaired, the new leader must say again how far the repair has to go.
         self.repair.enter_epoch();
         self.following.verified = types::Slot::ZERO;

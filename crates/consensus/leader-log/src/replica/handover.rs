@@ -2,21 +2,23 @@
 //!
 //! ```text
 //!   TransferLeadership ──▶ hold back proposals ──▶ the target holds the whole log ──TimeoutNow──▶ it campaigns at once
-//!                                 └── still leading after an election timeout: resume
+//!                                 └── still leading after an election timeout, and a few of the target's syncs: resume
 //! ```
 //!
 //! The target marks its vote requests as part of a transfer, so that voters grant them although they have recently heard from the old
 //! leader. `TimeoutNow` may be delayed for any time, so a leader that has sent one serves no lease reads for the rest of its epoch (its
 //! term, ballot or view).
 //!
-//! A leader also starts a transfer by itself when its disk stalls, or when a voter with a higher configured priority is up to date.
-//! `buggify!` marks rare but legal behaviour that only a simulator switches on.
+//! A leader also starts a transfer by itself when its disk stalls while another voter's is much faster, or when a voter with a higher
+//! configured priority is up to date. `buggify!` (rare but legal behaviour) and `planted!` (a known bug) act only in tests and simulations.
 //!
 //! # Source
 //! Ongaro's Raft dissertation §3.10.
 
+use std::time::Duration;
+
 use consensus::{Dest, Lane, Out, Refusal, Token};
-use types::{NodeId, Now, Slot, Time, buggify};
+use types::{NodeId, Now, Slot, Time, buggify, planted};
 
 use super::Replica;
 use super::progress::Progress;
@@ -26,11 +28,22 @@ use crate::{Common, Core};
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Handover {
     to: NodeId,
+    since: Time,
     /// When to abandon the transfer.
     pub until: Time,
     /// Whether `TimeoutNow` has been sent.
     sent: bool,
 }
+
+/// The syncs that a target may need: one for the rest of the log and one for its vote, each behind one that is under way.
+const TARGET_SYNCS: u32 = 4;
+
+/// Commands wait during a transfer, so the target's syncs get at most this many election timeouts.
+const TARGET_TIMEOUTS_MAX: u32 = 8;
+
+/// A leader with a stalled disk hands over only to a voter that is this many times faster. Between equal disks, a transfer would cost an
+/// election and gain nothing, and the next leader would hand over again.
+const SPEEDUP_MIN: u32 = 4;
 
 impl Replica {
     /// Starts a transfer to `to`, or by default to the most up-to-date voter. Only a refusal gets a reply. If the target is not eligible
@@ -57,21 +70,45 @@ impl Replica {
         self.assert_leads();
         let until = now.mono + self.config.election_timeout;
         if let Some(leading) = self.leading.as_deref_mut() {
-            leading.handover = Some(Handover { to, until, sent: false });
+            leading.handover = Some(Handover { to, since: now.mono, until, sent: false });
+        }
+    }
+
+    /// Once per heartbeat interval: measures how slow each peer is, and gives the target of a transfer the time that it needs. A leader
+    /// that resumed while the target was writing its vote would append entries that the target lacks. The target would then depose it, and
+    /// lose the election.
+    pub(crate) fn time_acknowledgements(&mut self, now: Now) {
+        planted!(TransferIgnoresDisks in self.config => return);
+        let (last, timeout) = (self.log.last(), self.config.election_timeout);
+        let Some(leading) = self.leading.as_deref_mut() else { return };
+        leading.progress.values_mut().for_each(|it| it.ack_timer.observe(now.mono, it.matched, last));
+        if let Some(handover) = &mut leading.handover
+            && let Some(target) = leading.progress.get(&handover.to)
+        {
+            // Only a completed sync counts, so that a target which has died gets no extra time.
+            let for_syncs = (target.ack_timer.latest * TARGET_SYNCS).min(timeout * TARGET_TIMEOUTS_MAX);
+            handover.until = handover.until.max(handover.since + timeout + for_syncs);
         }
     }
 
     /// Starts a transfer if this leader's disk has completed no write for an election timeout. Such a leader cannot apply entries, but
     /// no follower would time out, because heartbeats need no disk.
     pub(crate) fn hand_over_if_disk_stalled(&mut self, now: Now) {
-        let is_stalled = self.writes.stalled_for(now.mono) >= self.config.election_timeout
-            || buggify!(self.config.buggify, "replica.handover.unasked");
-        if is_stalled
+        let stalled_for = self.writes.stalled_for(now.mono);
+        let is_stalled = stalled_for >= self.config.election_timeout;
+        let is_unasked = !is_stalled && buggify!(self.config.buggify, "replica.handover.unasked");
+        if (is_stalled || is_unasked)
             && !self.is_handing_over()
             && let Some(to) = self.best_successor(now)
+            && (is_unasked || self.ack_delay(to) * SPEEDUP_MIN <= stalled_for)
         {
             self.hand_over(now, to);
         }
+    }
+
+    fn ack_delay(&self, peer: NodeId) -> Duration {
+        let progress = self.leading.as_ref().and_then(|leading| leading.progress.get(&peer));
+        progress.map_or(Duration::ZERO, |it| it.ack_timer.delay())
     }
 
     /// Starts a transfer to an up-to-date voter with a higher priority. Commands wait during a transfer, so a failed attempt is

@@ -62,7 +62,7 @@ impl Replica {
     pub(crate) fn try_finish_bootstrap(&mut self) {
         if !self.founded && self.configurations.is_pinned() {
             self.founded = true;
-            self.save_meta();
+            self.writes.save_meta_in_epoch();
         }
     }
 

@@ -15,6 +15,7 @@
 //! The three states follow etcd's `tracker.Progress`.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use types::{BrokenInvariant, NodeId, Slot, Time, ensure_invariant};
 
@@ -35,6 +36,8 @@ pub struct Progress {
     pub commit_sent: Slot,
     /// When the peer last answered in this epoch.
     pub contact: Time,
+    /// How long the peer takes to make an entry durable.
+    pub(crate) ack_timer: AckTimer,
     /// The number of the latest heartbeat round in which the peer confirmed this leader for ReadIndex reads.
     pub round: u64,
     /// The peer's clock rate and latest lease grant.
@@ -62,6 +65,36 @@ pub struct Progress {
     matched_before: Slot,
 }
 
+/// Times one entry at a time, from one heartbeat to a later one. That keeps it off the path of a write, and a healthy peer reads as zero.
+#[derive(Clone, Copy, Debug, Default, Hash)]
+pub(crate) struct AckTimer {
+    slot: Slot,
+    since: Time,
+    /// How long `slot` was seen to be unacknowledged.
+    waited: Duration,
+    /// The same for the last entry that the peer has acknowledged.
+    pub latest: Duration,
+}
+
+impl AckTimer {
+    /// Takes a reading: the peer holds the log up to `matched`, and the leader up to `last`.
+    pub fn observe(&mut self, now: Time, matched: Slot, last: Slot) {
+        if matched < self.slot {
+            self.waited = now.since(self.since);
+            return;
+        }
+        self.latest = self.waited;
+        if last > self.slot {
+            (self.slot, self.since, self.waited) = (last, now, Duration::ZERO);
+        }
+    }
+
+    /// The delay to expect now.
+    pub fn delay(&self) -> Duration {
+        self.latest.max(self.waited)
+    }
+}
+
 /// How the leader is sending to a peer.
 #[derive(Clone, Debug, Hash)]
 pub(crate) enum Flow {
@@ -85,6 +118,7 @@ impl Progress {
             flow: Flow::Probe { sent: false },
             commit_sent: Slot::ZERO,
             contact: now,
+            ack_timer: AckTimer::default(),
             round: 0,
             clock: PeerClock::default(),
             stamp: None,

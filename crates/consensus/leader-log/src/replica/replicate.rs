@@ -127,6 +127,7 @@ impl Replica {
         );
         self.leading = Some(Box::new(Leading::new(&self.config, commit, start, now.mono)));
         self.leader = Some(self.config.id);
+        self.election_rounds.count = 0;
         self.follow_membership(now);
     }
 
@@ -178,6 +179,7 @@ impl Replica {
             leading.heartbeat_due = true;
             leading.heartbeat_at = now.mono + interval;
             self.retry_transfers(now, out);
+            self.time_acknowledgements(now);
             self.hand_over_if_disk_stalled(now);
             self.yield_to_higher_priority(now);
         }

@@ -5,7 +5,7 @@
 //! machine at the same slots, so that they can compare its digest.
 
 use consensus::{CommittedEntry, Entry, Event, Out};
-use types::{Epoch, Slot, assert_invariant};
+use types::{Epoch, Now, Slot, assert_invariant};
 
 use super::Pbft;
 use super::normal_case::MEMBERSHIP_SLOT;
@@ -19,7 +19,7 @@ pub(crate) fn epoch_of(view: u64) -> Epoch {
 
 impl Pbft {
     /// Hands over every slot that is decided and whose batch is stored. Stops at a gap, or after a slot that is due for a snapshot.
-    pub(crate) fn execute(&mut self, out: &mut Out<Pbft>) {
+    pub(crate) fn execute(&mut self, now: Now, out: &mut Out<Pbft>) {
         // The events below wait for `writes.gate()`, the latest write that was issued. It must cover the slots that they hand over.
         assert_invariant!(
             self.writes.is_clean(),
@@ -55,7 +55,7 @@ impl Pbft {
             requests.iter().for_each(|request| self.on_request_executed(slot, request, out));
         }
         // Execution shows that the primary works, so restart the timer that would replace it.
-        self.views.progressed(self.pool.has_unserved_queue());
+        self.note_progress(now);
         if self.snapshots.is_opening() {
             self.emit(Event::TakeCheckpoint { at: self.executed }, self.writes.gate(), out);
         }

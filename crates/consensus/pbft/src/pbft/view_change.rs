@@ -51,18 +51,14 @@ const NEW_VIEW_WAIT_TIMEOUTS: u32 = 3;
 /// How often the view timeout doubles at most.
 const DOUBLINGS_MAX: u32 = 3;
 
-impl Views {
-    /// Resets the progress timer after a slot was executed.
-    ///
-    /// The backoff is reset only once the view has served every queue. If any progress reset it, a group that needs longer than the base
-    /// timeout to serve all queues would change views for ever.
-    pub fn progressed(&mut self, has_unserved_queue: bool) {
-        if !has_unserved_queue {
-            self.attempts = 0;
-        }
-        self.waiting_since = None;
-    }
+/// While this replica's disk is idle, it waits for its peers' disks: for a sync that is under way, the next one, and a margin.
+const PEER_SYNCS: u32 = 3;
 
+/// The syncs that a request may need in all. It may wait for the batch ahead of its own, each batch takes three syncs in sequence, and each
+/// of these may wait for another. The limit keeps a faulty primary from staying in office by keeping the backups' disks busy.
+const REQUEST_SYNCS_MAX: u32 = 16;
+
+impl Views {
     pub fn is_waiting(&self) -> bool {
         self.waiting_since.is_some()
     }
@@ -81,6 +77,20 @@ impl Pbft {
     /// How long to wait for the primary. It doubles with each failed view, so that a slow but correct primary gets enough time.
     pub(crate) fn view_timeout(&self) -> Duration {
         self.config.common.election_timeout * 2u32.pow(self.views.attempts.min(DOUBLINGS_MAX))
+    }
+
+    /// Resets the progress timer after a slot was executed.
+    ///
+    /// The backoff is reset only once the view has served every queue. If any progress reset it, a group that needs longer than the base
+    /// timeout to serve all queues would change views for ever. For the same reason, it keeps the doublings that this slot has needed.
+    pub(crate) fn note_progress(&mut self, now: Now) {
+        let waited = self.views.waiting_since.take().map_or(Duration::ZERO, |since| now.mono.since(since));
+        if !self.pool.has_unserved_queue() {
+            let timeout = self.config.common.election_timeout;
+            let needed =
+                (0..DOUBLINGS_MAX).take_while(|doublings| timeout * 2u32.pow(*doublings) < waited).count();
+            self.views.attempts = self.views.attempts.min(needed as u32);
+        }
     }
 
     /// Runs the progress timer while requests or accepted proposals wait for execution, and stops it otherwise.
@@ -116,7 +126,18 @@ impl Pbft {
         };
         planted!(IgnoresCensorship in self.config =>
             let since = if self.meta.active { self.views.waiting_since } else { since });
-        since.map(|since| since + self.view_timeout())
+        since.map(|since| (since + self.view_timeout()).max(self.disks_deadline(since)))
+    }
+
+    /// Until when slow disks explain a wait that began at `since`. This replica's own sync is not the primary's fault, and the peers' disks
+    /// are probably like its own. On healthy disks this time comes before the view timeout.
+    fn disks_deadline(&self, since: Time) -> Time {
+        planted!(ViewTimerIgnoresDisks in self.config => return since);
+        // One sync that hung says little about the next.
+        let sync_time =
+            self.writes.sync_time().min(self.config.common.election_timeout * 2u32.pow(DOUBLINGS_MAX));
+        let latest = since + sync_time * REQUEST_SYNCS_MAX;
+        self.writes.idle_since().map_or(latest, |idle| latest.min(idle.max(since) + sync_time * PEER_SYNCS))
     }
 
     /// Moves to the next view if the timer has expired.

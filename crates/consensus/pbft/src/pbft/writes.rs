@@ -4,9 +4,10 @@
 //! The driver (the server or a simulator) completes writes in order, so waiting for one write also waits for all earlier ones.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
 
 use consensus::{Membership, StoreOp, WriteSeq};
-use types::Slot;
+use types::{Slot, Time};
 
 use super::Pbft;
 use super::normal_case::MEMBERSHIP_SLOT;
@@ -32,6 +33,10 @@ pub(crate) struct Writes {
     /// For each write in flight, the last slot on disk after it.
     ends: VecDeque<(WriteSeq, Slot)>,
     durable_slot: Slot,
+    /// When the disk last completed a write, or got one while it was idle.
+    changed_at: Time,
+    /// How long the last sync took, or how long the current one has taken so far if that is longer.
+    sync_time: Duration,
 }
 
 impl Writes {
@@ -68,7 +73,12 @@ impl Writes {
     }
 
     /// Notes that all writes up to `upto` are durable.
-    pub fn durable(&mut self, upto: WriteSeq) {
+    pub fn durable(&mut self, now: Time, upto: WriteSeq) {
+        if self.idle_since().is_none() && upto > self.durable {
+            // A driver may report the writes of one sync one by one. So a single quick report only halves the estimate.
+            self.sync_time = now.since(self.changed_at).max(self.sync_time / 2);
+            self.changed_at = now;
+        }
         self.durable = self.durable.max(upto.min(self.issued));
         while let Some((seq, end)) = self.ends.front().copied()
             && seq <= self.durable
@@ -76,6 +86,23 @@ impl Writes {
             self.durable_slot = end;
             self.ends.pop_front();
         }
+    }
+
+    /// Lets a sync that is still under way count towards [`sync_time`](Writes::sync_time).
+    pub fn observe(&mut self, now: Time) {
+        if self.idle_since().is_none() {
+            self.sync_time = self.sync_time.max(now.since(self.changed_at));
+        }
+    }
+
+    /// How long a sync takes at present.
+    pub fn sync_time(&self) -> Duration {
+        self.sync_time
+    }
+
+    /// When the last write became durable. `None` while one is in flight.
+    pub fn idle_since(&self) -> Option<Time> {
+        (self.issued <= self.durable).then_some(self.changed_at)
     }
 
     /// The last slot with a durable record.
@@ -86,6 +113,7 @@ impl Writes {
     /// Builds the next write from everything that is dirty. `None` if nothing is.
     pub fn take(
         &mut self,
+        now: Time,
         meta: &Meta,
         log: &Log,
         group: &Membership,
@@ -115,6 +143,9 @@ impl Writes {
         }
         if ops.is_empty() {
             return None;
+        }
+        if self.idle_since().is_some() {
+            self.changed_at = now;
         }
         self.issued = self.issued.next();
         self.ends.push_back((self.issued, self.last));

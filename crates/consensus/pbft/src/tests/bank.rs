@@ -231,6 +231,24 @@ regression_test! {
     }
 }
 
+regression_test! {
+    /// Every sync takes longer than the view timeout, and a request needs several in sequence.
+    slow_disks_cause_no_view_change, [Planted::ViewTimerIgnoresDisks], |plant| {
+        let mut cluster = Cluster::with(4, plant);
+        cluster.run_for(Duration::from_millis(100));
+        (1..=4).for_each(|id| cluster.node(id).auto_sync = false);
+        cluster.propose(1, "a");
+        for _ in 0..6 {
+            cluster.run_for(Duration::from_millis(1_200));
+            (1..=4).for_each(|id| cluster.sync(id));
+        }
+        if (1..=4).any(|id| cluster.view(id) > 0 || cluster.executed(id) != ["a"]) {
+            cluster.checker.report("slow disks have deposed a correct primary".to_owned());
+        }
+        cluster.into_inner()
+    }
+}
+
 /// Every planted bug has a regression test in this file.
 #[cfg(development)]
 #[test]

@@ -25,7 +25,7 @@ use consensus::ReadLevel;
 use consensus::conformance::Cluster;
 use consensus::regression_test;
 
-use super::helpers::{Plant, append_unreplicated, in_first_view, time_out};
+use super::helpers::{Plant, append_unreplicated, in_first_view, start_own_view, time_out};
 use crate::{Message, Vsr};
 
 /// Long enough for any view change.
@@ -85,6 +85,7 @@ regression_test! {
         (1..=3).for_each(|id| cluster.crash(id));
         cluster.heal();
         (1..=2).for_each(|id| cluster.restart(id));
+        start_own_view(&mut cluster, 1);
         cluster.try_commit("after", SETTLE_TIME);
         cluster.restart(3);
         cluster.run_for(SETTLE_TIME);
@@ -118,6 +119,7 @@ regression_test! {
         let primary = cluster.leader().expect("the new primary");
         cluster.crash(primary);
         cluster.heal();
+        start_own_view(&mut cluster, 1);
         cluster.try_commit("after", SETTLE_TIME);
         cluster.restart(primary);
         cluster.run_for(SETTLE_TIME);

@@ -40,6 +40,22 @@ pub fn time_out(cluster: &mut Cluster<Vsr>, id: u64) {
     cluster.timer(id);
 }
 
+/// Fires only the timer of `id`, until it has entered a view of its own. The others have not heard a primary for an election timeout.
+pub fn start_own_view(cluster: &mut Cluster<Vsr>, id: u64) {
+    cluster.in_flight.clear();
+    cluster.now = cluster.now + vsr(cluster, id).config.election_timeout;
+    let before = vsr(cluster, id).epoch;
+    // The first request may only teach it the current view.
+    for _ in 0..3 {
+        time_out(cluster, id);
+        cluster.deliver_all();
+        if vsr(cluster, id).epoch > before && primary(cluster, id) == id {
+            return;
+        }
+    }
+    panic!("node {id} has entered no view of its own");
+}
+
 /// Lets the primary `id` append a command whose messages are all lost.
 pub fn append_unreplicated(cluster: &mut Cluster<Vsr>, id: u64, text: &str) {
     cluster.propose(id, text);

@@ -120,7 +120,7 @@ impl Vsr {
         assert_invariant!(self.contains(best), LeaderCompleteness, "starts {view:?} without all of {best:?}");
         self.log_view = view;
         self.new_view.is_starting = true;
-        self.save_meta();
+        self.writes.save_meta_in_epoch();
     }
 
     /// Starts the view once `log_view` is durable. A primary that led before then could crash, forget that it did, and start the view
@@ -175,7 +175,7 @@ impl Vsr {
             "adopts {view:?} up to {verified:?}, keeps up to {last:?}"
         );
         self.log_view = view;
-        self.save_meta();
+        self.writes.save_meta_in_epoch();
     }
 
     /// Truncates entries of older views beyond the part that matches the primary's log. Under the new `log_view`, they would make this

@@ -33,7 +33,7 @@ pub(crate) struct Discovery {
     is_transfer: bool,
     /// The other replicas that have accepted the epoch, with their histories.
     histories: BTreeMap<Acceptor, History>,
-    /// When the candidate gives up and starts another election.
+    /// When the candidate gives up and starts another election, unless the disks need longer.
     until: Time,
 }
 
@@ -69,14 +69,18 @@ impl Zab {
     fn send_new_epoch(&mut self, now: Now, out: &mut Out<Zab>) {
         let Campaign::Discovering(discovery) = &self.campaign else { return };
         let (epoch, incarnation, told) = (self.epoch.number, self.stamp.incarnation, discovery.is_transfer);
-        self.election_timer.deadline = discovery.until.min(now.mono + self.config.heartbeat_interval);
+        let resend_at = now.mono + self.config.heartbeat_interval;
+        self.election_timer.deadline =
+            if now.mono < discovery.until { discovery.until.min(resend_at) } else { resend_at };
         self.ask_voters(Message::NewEpoch { epoch, incarnation, told }, WriteSeq::NONE, out);
     }
 
     /// Handles the timer during discovery: resends NEWEPOCH, or gives up and starts another election.
     pub(super) fn on_discovery_tick(&mut self, now: Now, out: &mut Out<Zab>) {
         match &self.campaign {
-            Campaign::Discovering(discovery) if now.mono < discovery.until => self.send_new_epoch(now, out),
+            Campaign::Discovering(discovery) if now.mono < discovery.until || self.is_round_open(now) => {
+                self.send_new_epoch(now, out)
+            }
             _ => self.start_election(now, out),
         }
     }
@@ -126,6 +130,8 @@ impl Zab {
     /// Tells `holder` to lead this epoch. This replica stops being a candidate, so the epoch cannot get two leaders (`ElectionSafety`).
     fn hand_over_epoch(&mut self, now: Now, holder: NodeId, accepted_by: Vec<Acceptor>, out: &mut Out<Zab>) {
         self.draw_deadline(now);
+        // A quorum has answered in time, so if this epoch fails too, waiting longer would not have helped.
+        self.end_backoff();
         self.campaign = Campaign::Accepted { candidate: holder, until: self.election_timer.deadline };
         let message = Message::Lead { epoch: self.epoch.number, accepted_by };
         self.send_control(holder, message, WriteSeq::NONE, out);
@@ -154,6 +160,8 @@ impl Zab {
         }
         if epoch > self.epoch.number {
             self.follow(now, Epoch::of(epoch), None, out);
+            // Only the candidate backs off. It ignores votes, so a voter that gives up early does not disturb it.
+            self.end_backoff();
             self.campaign = Campaign::Accepted { candidate: from, until: self.election_timer.deadline };
         }
         let is_dropped = buggify!(self.config.buggify, "zab.epoch.withheld");

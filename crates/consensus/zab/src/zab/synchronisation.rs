@@ -62,7 +62,7 @@ impl Zab {
     /// Sets currentEpoch to the accepted epoch, in the same disk write as the pending log changes.
     fn save_current_epoch(&mut self) {
         self.current_epoch = self.epoch.number;
-        self.save_meta();
+        self.writes.save_meta_in_epoch();
     }
 }
 

@@ -6,6 +6,13 @@ const REGRESSION_TESTS: &[(&str, &[&str])] = &[
         "sim_consensus::bugbank::tests::a_simulator_that_does_nothing_is_noticed",
         &["Simulator(ChecksNothing)", "Simulator(InjectsNothing)"],
     ),
+    (
+        "sim_consensus::slow_disks::a_dead_leader_is_replaced",
+        &["Replica(ElectionIgnoresDisks)", "Replica(HeartbeatsWaitForDisk)"],
+    ),
+    ("sim_consensus::slow_disks::a_fast_replica_waits_for_a_slow_one", &["Replica(ElectionNeverBacksOff)"]),
+    ("sim_consensus::slow_disks::a_leader_stays_among_equally_slow_disks", &["Pbft(ViewTimerIgnoresDisks)"]),
+    ("sim_consensus::slow_disks::a_transfer_takes_one_election", &["Replica(TransferIgnoresDisks)"]),
     ("raft::tests::bank::a_vote_survives_a_crash", &["Raft(ForgetsVote)"]),
     ("raft::tests::bank::a_late_answer_confirms_no_later_read", &["Replica(ReusesReadRounds)"]),
     ("raft::tests::bank::an_expired_lease_serves_no_follower", &["Replica(AnswersFollowersWithoutLease)"]),

@@ -21,16 +21,17 @@ use zookeeper_store::options::{
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// What to do instead of the settings whose names, in lower case, start like this.
-const ADVICE: [(&[&str], &str); 8] = [
+const ADVICE: [(&[&str], &str); 9] = [
     (
         &["clientport", "secureclientport", "ssl", "servercnxnfactory"],
         "ports and TLS are flags of `althing serve`",
     ),
     (&["datadir", "datalogdir"], "`althing import` loads the data"),
     (
-        &["server.", "initlimit", "synclimit", "reconfig", "standalone", "dynamicconfig", "quorum"],
-        "the cluster has its own members",
+        &["initlimit", "synclimit"],
+        "elections wait for slow disks by themselves; for syncs above 5 s, or a slow network, raise `althing serve --election-timeout`",
     ),
+    (&["server.", "reconfig", "standalone", "dynamicconfig", "quorum"], "the cluster has its own members"),
     (&["autopurge.", "snap", "preallocsize", "forcesync"], "members manage their own files"),
     (&["admin.", "metricsprovider."], "there is no AdminServer; metrics are at /metrics of the client port"),
     (&["4lw."], "all supported words are on"),
