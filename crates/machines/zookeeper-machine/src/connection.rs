@@ -11,10 +11,10 @@ use std::task::Waker;
 use bytes::Bytes;
 use types::{Time, planted};
 
-use crate::clients::{Access, CloseReason, Link, Output, Status};
+use crate::clients::{Access, CloseReason, Link, Move, Output, Status};
 use crate::command::{Batch, Command, Connect};
 use crate::data::{Credentials, Nodes, Rights};
-use crate::long_read::{LongRead, is_long, may_be_long};
+use crate::long_read::{LongRead, is_long, may_be_long, reply_bytes};
 use crate::protocol::{ConnectRequest, ErrorCode, Malformed, PING_XID, Password, Request, Write};
 use crate::renewal::{Claim, ConnectionId};
 use crate::replica::{Replica, Shared};
@@ -29,8 +29,10 @@ const QUEUE_BYTES_MAX: usize = 4 << 20;
 const BATCH_REQUESTS_MAX: usize = 1_000;
 const BATCH_BYTES_MAX: usize = 512 << 10;
 
-/// Reads in a batch are answered whether or not the client takes its replies.
-const BATCH_READS_MAX: usize = 32;
+/// Reads in a batch are answered whether or not the client takes its replies. So beyond the first few, their replies are estimated and
+/// bounded. Another client may enlarge the nodes meanwhile; then only the limit of a connection's output applies.
+const BATCH_READS_FREE: usize = 32;
+const BATCH_REPLY_BYTES_MAX: usize = 4 << 20;
 
 /// Other reads wait while this much output has not been taken.
 const OUTPUT_BYTES_PAUSE: usize = 256 << 10;
@@ -86,6 +88,8 @@ enum Handshake {
     Awaited,
     Received(ConnectRequest),
     Proposed,
+    /// The driver no longer waits for it.
+    Done,
 }
 
 #[derive(Debug)]
@@ -222,6 +226,9 @@ impl Connection {
             Handshake::Received(request) => {
                 let connect = self.connect(request, link, now);
                 if shared.clients.access == Access::ReadWrite {
+                    if connect.session != 0 {
+                        shared.clients.moves.insert(self.id, Move::new(connect.clone(), now));
+                    }
                     Some(Action::Propose(Command::Connect(connect)))
                 } else {
                     shared.clients.greet_read_only(&shared.state, &connect, request.read_only == Some(true));
@@ -256,10 +263,28 @@ impl Connection {
 
     /// The action has ended. If it failed or its outcome is unknown, the connection closes: SessionOrder.
     pub fn complete(&mut self, has_succeeded: bool) {
-        self.is_busy = false;
+        (self.is_busy, self.handshake) = (false, Handshake::Done);
         if !has_succeeded {
-            self.replica.lock().clients.abort(self.id, CloseReason::Unavailable);
+            self.abandon();
         }
+    }
+
+    /// Returns true, once, if the handshake has been answered while its proposal is still under way ([`Replica::preview`]). The driver
+    /// must then let that proposal go on beside further actions. It does not [`complete`](Connection::complete) it, but calls
+    /// [`abandon`](Connection::abandon) if it fails.
+    pub fn detach_handshake(&mut self) -> bool {
+        let is_detached = matches!(self.handshake, Handshake::Proposed)
+            && self.is_busy
+            && self.replica.lock().clients.moves.get(&self.id).is_some_and(Move::is_greeted);
+        if is_detached {
+            self.complete(true);
+        }
+        is_detached
+    }
+
+    /// Closes the connection, because a proposal has failed or its outcome is unknown.
+    pub fn abandon(&mut self) {
+        self.replica.lock().clients.abort(self.id, CloseReason::Unavailable);
     }
 
     /// Changes the quota of the writes that have not been started. With 0, large ones do not even reach the log.
@@ -327,6 +352,7 @@ impl Connection {
     /// Answers requests from the front of the queue until one needs an action.
     fn advance(&mut self, shared: &mut Shared) -> Option<Action> {
         let is_read_only = shared.clients.access != Access::ReadWrite;
+        let early_reads = shared.clients.moves.get(&self.id).map(Move::may_read);
         loop {
             let link = shared
                 .clients
@@ -336,6 +362,9 @@ impl Connection {
             let nodes = shared.state.tree.nodes();
             match next.route {
                 _ if link.is_moved => {}
+                // The session's move to this connection has not been applied yet.
+                Route::Write | Route::Close | Route::Sync if early_reads.is_some() => return None,
+                Route::Read | Route::Scan if early_reads == Some(false) => return None,
                 Route::Write | Route::Scan | Route::Sync if link.lacks_sasl() => {}
                 Route::Write | Route::Close if is_read_only => {}
                 Route::Write if has_rights => {
@@ -386,19 +415,7 @@ impl Connection {
 
     /// The writes at the front of the queue, with the reads between them.
     fn batch(&mut self, link: &Link, nodes: &Nodes) -> Action {
-        let (mut count, mut reads, mut bytes) = (0, 0, 0);
-        for (position, queued) in self.queue.iter().enumerate().take(BATCH_REQUESTS_MAX) {
-            match queued.route {
-                Route::Write | Route::Close => count = position + 1,
-                Route::Scan if is_long(nodes, &queued.packet) => break,
-                Route::Read | Route::Scan | Route::Sync => reads += 1,
-                Route::Digest | Route::Alone => break,
-            }
-            bytes += queued.packet.len();
-            if queued.route == Route::Close || reads > BATCH_READS_MAX || bytes >= BATCH_BYTES_MAX {
-                break;
-            }
-        }
+        let count = self.batch_len(nodes);
         Action::Propose(Command::Batch(Batch {
             claim: Claim { session: link.info.session, connection: self.id },
             credentials: link.credentials.clone(),
@@ -406,6 +423,36 @@ impl Connection {
             enforces_quotas: link.settings.enforces_quotas,
             packets: std::iter::from_fn(|| self.pop()).take(count).collect(),
         }))
+    }
+
+    /// How many requests the next batch takes. It ends with a write.
+    fn batch_len(&self, nodes: &Nodes) -> usize {
+        let is_write = |queued: &Queued| matches!(queued.route, Route::Write | Route::Close);
+        let last_write = self.queue.iter().take(BATCH_REQUESTS_MAX).rposition(is_write).unwrap_or(0);
+        let (mut count, mut bytes, mut written_bytes) = (0, 0, 0);
+        let (mut reads, mut replies_bytes) = (0, 0);
+        for (position, queued) in self.queue.iter().enumerate().take(last_write + 1) {
+            match queued.route {
+                Route::Write | Route::Close => {
+                    count = position + 1;
+                    written_bytes = queued.packet.len().max(written_bytes);
+                }
+                Route::Scan if is_long(nodes, &queued.packet) => break,
+                Route::Read | Route::Scan | Route::Sync if reads < BATCH_READS_FREE => reads += 1,
+                Route::Read | Route::Scan | Route::Sync => {
+                    replies_bytes += reply_bytes(nodes, &queued.packet, written_bytes)
+                }
+                Route::Digest | Route::Alone => break,
+            }
+            bytes += queued.packet.len();
+            if queued.route == Route::Close
+                || replies_bytes > BATCH_REPLY_BYTES_MAX
+                || bytes >= BATCH_BYTES_MAX
+            {
+                break;
+            }
+        }
+        count
     }
 
     fn pop(&mut self) -> Option<Bytes> {

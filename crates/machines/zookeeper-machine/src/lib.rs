@@ -9,7 +9,8 @@
 //!
 //! Invariants:
 //! - SessionOrder: a connection has at most one command in flight and executes nothing beside it. A command takes effect only while its
-//!   connection owns the session, so nothing from an old connection follows a reconnect.
+//!   connection owns the session, so nothing from an old connection follows a reconnect. On slow disks, reads may run beside the reconnect's
+//!   own command (`clients/moves.rs`).
 //! - WatchBeforeData: replies and events enter a connection's output under the lock that guards the nodes.
 //! - NoEarlyExpiry: only the leader expires a session, a full timeout after its last renewal or after the leader took over.
 //! - ClientNoticesFirst: a connection whose renewals the leader does not confirm falls silent, early enough for its client to give up

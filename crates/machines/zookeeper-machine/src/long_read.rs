@@ -82,6 +82,31 @@ pub(crate) fn is_long(nodes: &Nodes, packet: &[u8]) -> bool {
     matches!(Request::decode(packet), Ok((_, Request::Read(read))) if visited(nodes, &read) > QUICK_NODES_MAX)
 }
 
+/// Estimates the reply to a read that follows writes of at most `written_bytes` each, which may have replaced a node's data.
+pub(crate) fn reply_bytes(nodes: &Nodes, packet: &[u8], written_bytes: usize) -> usize {
+    match Request::decode(packet) {
+        Ok((_, Request::Read(read))) => estimate(nodes, &read, written_bytes),
+        _ => packet.len(),
+    }
+}
+
+fn estimate(nodes: &Nodes, read: &Read<'_>, written_bytes: usize) -> usize {
+    /// A header with a `Stat`, or a child's name.
+    const ITEM_BYTES: usize = 100;
+    /// For the reads whose work or reply is not known in advance.
+    const UNKNOWN_BYTES: usize = 128 << 10;
+    match read {
+        Read::GetData { path, .. } => {
+            let stored_bytes = nodes.get(path).and_then(|node| node.data()).map_or(0, |data| data.len());
+            ITEM_BYTES + stored_bytes.max(written_bytes)
+        }
+        Read::GetChildren { .. } => visited(nodes, read) * ITEM_BYTES,
+        Read::Multi(reads) => reads.iter().map(|read| estimate(nodes, read, written_bytes)).sum(),
+        Read::GetEphemerals { .. } | Read::GetAllChildrenNumber { .. } | Read::SetWatches(_) => UNKNOWN_BYTES,
+        _ => ITEM_BYTES,
+    }
+}
+
 fn visited(nodes: &Nodes, read: &Read<'_>) -> usize {
     let children = |path: &str| nodes.get(path).map_or(0, |node| node.metadata.num_children as usize);
     match read {

@@ -1,5 +1,6 @@
 //! How members tell the leader which sessions they have heard from. It needs no log entry.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -30,6 +31,8 @@ pub struct Claim {
 #[derive(Clone, Debug)]
 pub struct Renewal {
     pub(crate) claims: Vec<Claim>,
+    /// For each of them whose move to this member has not been applied, the claim of the session's old owner. Either renews the session.
+    pub(crate) old_claims: BTreeMap<Claim, Claim>,
     /// No later than the leader gets it.
     pub(crate) taken: Time,
 }
@@ -37,7 +40,7 @@ pub struct Renewal {
 impl Renewal {
     /// For [`LeaderTimers::answer`](state_machine::LeaderTimers::answer). The answer lists the claims that were refused.
     pub fn question(&self) -> Bytes {
-        self.claims.to_bytes()
+        Vec::from_iter(self.claims.iter().chain(self.old_claims.values()).copied()).to_bytes()
     }
 }
 

@@ -9,6 +9,7 @@ use types::sync::lock;
 use types::{Time, Wire};
 
 use crate::clients::{Access, Clients, CloseReason, ConnectionInfo};
+use crate::command::Command;
 use crate::data::{
     Change, Credentials, Ephemeral, ImageNode, ImageSession, Lifetime, NodeView, Nodes, Sessions, State,
     image_chunks,
@@ -92,7 +93,24 @@ impl Replica {
     /// The sessions that were heard since the last call; `None` if there are none. Ask the leader its question, and then call
     /// [`confirm`](Replica::confirm) or [`drop_connections`](Replica::drop_connections), before taking the next.
     pub fn take_renewal(&self, now: Time) -> Option<Renewal> {
-        self.lock().clients.take_renewal(now)
+        let shared = &mut *self.lock();
+        shared.clients.take_renewal(&shared.state, now)
+    }
+
+    /// Whether a client that brings its session to this member has waited long for the disks. If so, call
+    /// [`preview`](Replica::preview) before taking the next renewal, and again after it is confirmed.
+    pub fn has_slow_moves(&self, now: Time) -> bool {
+        self.lock().clients.has_slow_moves(now)
+    }
+
+    /// Takes the encoded commands that the leader has ordered and that are not applied here, without a gap. A slow move is answered
+    /// if it is among them both before and after a renewal.
+    pub fn preview(&self, unapplied: Vec<Bytes>, now: Time) {
+        // The others are the log's own commands.
+        let commands: Vec<_> =
+            unapplied.into_iter().filter_map(|body| Command::from_bytes(body).ok()).collect();
+        let shared = &mut *self.lock();
+        shared.clients.preview(&shared.state, &commands, now);
     }
 
     /// Takes the leader's answer to a renewal. Returns `false` if it is no such answer.

@@ -190,17 +190,23 @@ impl Store {
     pub fn renew_sessions(&self) -> BoxFuture<'_, Result<(), ReadError>> {
         Box::pin(async move {
             let replica = self.replica();
-            // Without the log's entries, a move simply waits until it is applied.
-            if replica.has_slow_moves(self.now())
-                && let Some(unapplied) = self.handle.unapplied_commands().await
-            {
-                replica.preview(unapplied, self.now());
-            }
+            self.preview_slow_moves().await;
             let Some(renewal) = replica.take_renewal(self.now()) else { return Ok(()) };
             let confirm = |answer| replica.confirm(&renewal, answer).then_some(());
             let confirmed = self.handle.ask_leader(renewal.question(), self.leader_timeout, confirm).await;
-            confirmed.inspect_err(|_| replica.drop_connections())
+            confirmed.inspect_err(|_| replica.drop_connections())?;
+            self.preview_slow_moves().await;
+            Ok(())
         })
+    }
+
+    /// Without the log's entries, a session's move simply waits until it is applied.
+    async fn preview_slow_moves(&self) {
+        if self.replica().has_slow_moves(self.now())
+            && let Some(unapplied) = self.handle.unapplied_commands().await
+        {
+            self.replica().preview(unapplied, self.now());
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod link;
 mod login;
+mod moves;
 mod read;
 mod read_only;
 mod registry;
@@ -9,6 +10,7 @@ mod watches;
 
 pub(crate) use link::Link;
 pub use link::{Activity, CloseReason, ConnectionInfo, Output, Status};
+pub(crate) use moves::Move;
 pub(crate) use read::read_copy;
 pub(crate) use read_only::Access;
 pub(crate) use registry::Clients;

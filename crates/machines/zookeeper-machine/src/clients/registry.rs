@@ -7,6 +7,7 @@ use std::task::Waker;
 use types::{Time, planted};
 
 use super::link::{CloseReason, Link};
+use super::moves::Move;
 use super::read::Lookup;
 use super::read_only::Access;
 use super::watches::{Kinds, Watches};
@@ -29,6 +30,7 @@ pub(crate) struct Clients {
     pub(crate) links: BTreeMap<ConnectionId, Link>,
     pub(crate) watches: Watches,
     by_session: BTreeSet<Claim>,
+    pub(crate) moves: BTreeMap<ConnectionId, Move>,
     /// For the next renewal. A connection stays listed when it ends.
     heard: Vec<Claim>,
     /// To be woken once the lock is released.
@@ -54,6 +56,7 @@ impl Clients {
 
     pub(crate) fn remove(&mut self, connection: ConnectionId) {
         self.watches.remove_all(connection);
+        self.moves.remove(&connection);
         if let Some(link) = self.links.remove(&connection) {
             self.by_session.remove(&Claim { session: link.info.session, connection });
         }
@@ -95,15 +98,35 @@ impl Clients {
 
     /// Answers a handshake, if it came through this member, and retires the session's other connections.
     pub(crate) fn greet(&mut self, connection: ConnectionId, response: ConnectResponse) {
+        self.retire_others(connection, response.session);
+        match self.moves.remove(&connection).is_some_and(|it| it.is_greeted()) {
+            false => self.send_greeting(connection, response),
+            true if response.session == 0 => self.close(connection, CloseReason::UnknownSession),
+            true => self.wake(connection),
+        }
+    }
+
+    pub(super) fn wake(&mut self, connection: ConnectionId) {
+        self.wakers.extend(self.links.get_mut(&connection).and_then(|link| link.waker.take()));
+    }
+
+    pub(super) fn retire_others(&mut self, connection: ConnectionId, session: SessionId) {
         let is_here = self.links.contains_key(&connection);
-        for old in self.connections_of(response.session) {
+        for old in self.connections_of(session) {
             planted!(AcceptsMovedSession in self.bugs => break);
+            // A connection that was greeted early has its own entry still to come, so it is not an old one.
+            if self.moves.contains_key(&old) {
+                continue;
+            }
             self.watches.remove_all(old);
             match self.links.get_mut(&old) {
                 Some(link) if !is_here => link.is_moved = true,
                 _ => self.abort(old, CloseReason::SessionMoved),
             }
         }
+    }
+
+    pub(super) fn send_greeting(&mut self, connection: ConnectionId, response: ConnectResponse) {
         let is_read_only = self.access != Access::ReadWrite;
         let Some(link) = self.open_link(connection) else { return };
         link.output.packets += 1;
@@ -278,19 +301,27 @@ impl Clients {
         }
     }
 
-    pub(crate) fn take_renewal(&mut self, now: Time) -> Option<Renewal> {
-        let claims = std::mem::take(&mut self.heard);
+    pub(crate) fn take_renewal(&mut self, state: &State, now: Time) -> Option<Renewal> {
+        let mut claims = std::mem::take(&mut self.heard);
+        claims.extend(self.ordered_claims());
+        let old_claims =
+            claims.iter().filter_map(|claim| Some((*claim, self.old_claim(state, *claim)?))).collect();
         for claim in &claims {
             if let Some(link) = self.links.get_mut(&claim.connection) {
                 (link.lease.is_heard, link.lease.is_unconfirmed) = (false, true);
             }
         }
-        (!claims.is_empty()).then_some(Renewal { claims, taken: now })
+        (!claims.is_empty()).then_some(Renewal { claims, old_claims, taken: now })
     }
 
     /// A refused connection stays unconfirmed: the entry that ends or moves its session is on its way.
     pub(crate) fn confirm(&mut self, renewal: &Renewal, refused: &BTreeSet<Claim>) {
-        for claim in renewal.claims.iter().filter(|claim| !refused.contains(claim)) {
+        let is_renewed = |claim: &&Claim| {
+            !refused.contains(claim)
+                || renewal.old_claims.get(claim).is_some_and(|old| !refused.contains(old))
+        };
+        for claim in renewal.claims.iter().filter(is_renewed) {
+            self.note_move_renewed(claim.connection);
             let Some(link) = self.links.get_mut(&claim.connection) else { continue };
             link.lease.renewed = link.lease.renewed.max(renewal.taken);
             link.lease.is_unconfirmed = false;

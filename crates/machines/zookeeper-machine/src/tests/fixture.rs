@@ -123,10 +123,18 @@ impl Cluster {
         self.resume(member, ConnectResponse::default())
     }
 
-    pub(super) fn resume(
+    pub(super) fn resume(&mut self, member: usize, session: ConnectResponse) -> Client {
+        let mut client = self.send_handshake(member, session, 0);
+        self.settle(&mut client);
+        client.session = client.greeting(self).unwrap();
+        client
+    }
+
+    pub(super) fn send_handshake(
         &mut self,
         member: usize,
         ConnectResponse { session, password, .. }: ConnectResponse,
+        last_zxid: Zxid,
     ) -> Client {
         self.next_id += 1;
         let settings = ConnectionSettings {
@@ -142,10 +150,9 @@ impl Cluster {
             Client { connection, session: ConnectResponse::default(), status: Status::Open, xid: 0 };
         let timeout_ms = TIMEOUT.as_millis() as i32;
         client.feed(|out| {
-            ConnectRequest { timeout_ms, session, password: Some(password), ..Default::default() }.encode(out)
+            ConnectRequest { last_zxid, timeout_ms, session, password: Some(password), ..Default::default() }
+                .encode(out)
         });
-        self.settle(&mut client);
-        client.session = ConnectResponse::decode(&client.packets(self)[0]).unwrap();
         client
     }
 
@@ -185,6 +192,10 @@ impl Client {
             let xid = self.xid;
             self.feed(|out| request.encode(xid, out));
         }
+    }
+
+    pub(super) fn greeting(&mut self, cluster: &Cluster) -> Option<ConnectResponse> {
+        self.packets(cluster).first().map(|packet| ConnectResponse::decode(packet).unwrap())
     }
 
     pub(super) fn output(&mut self, cluster: &Cluster) -> Vec<Got> {

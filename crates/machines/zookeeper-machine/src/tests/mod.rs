@@ -2,6 +2,7 @@
 
 mod cost;
 mod fixture;
+mod moves;
 mod order;
 mod quotas;
 mod sessions;

@@ -19,6 +19,24 @@ fn a_read_sees_the_write_before_it_and_not_the_one_after() {
 }
 
 #[test]
+fn a_batch_is_bounded_by_the_size_of_its_replies_and_not_by_their_number() {
+    let entries = |node_bytes: usize| {
+        let mut cluster = Cluster::new();
+        let mut client = cluster.connect(1);
+        cluster.succeed(&mut client, &[create("/a", 0), create("/b", 0), set("/b", &vec![0; node_bytes])]);
+        let request = |number| if number % 10 == 0 { set("/a", b"") } else { get("/b", false) };
+        let before = cluster.members[0].applied().0;
+        let mut answered = cluster.call(&mut client, &Vec::from_iter((0..1_000).map(request))).len();
+        while answered < 1_000 {
+            answered += cluster.call(&mut client, &[]).len();
+        }
+        cluster.members[0].applied().0.0 - before.0
+    };
+    assert_eq!(entries(100), 1);
+    assert!(entries(100_000) >= 10);
+}
+
+#[test]
 fn a_write_during_a_long_read_is_not_in_its_reply_and_fires_its_watch_after_it() {
     let mut cluster = Cluster::new();
     let (mut writer, mut reader) = (cluster.connect(0), cluster.connect(1));

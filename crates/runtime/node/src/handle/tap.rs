@@ -5,9 +5,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use budget::memory::Churn;
+use bytes::Bytes;
+use consensus::EntryKind;
 use tokio::sync::oneshot;
-use types::Slot;
 use types::sync::lock;
+use types::{Batch, Slot, Wire};
 
 use super::Handle;
 use crate::inputs::{ApplyInput, ClientInput};
@@ -25,6 +27,24 @@ impl Handle {
             self.port.dispatch();
         }
         answer.await.ok()
+    }
+
+    /// The encoded commands that the leader has ordered, as far as this replica has them and has not applied them. It waits for no disk.
+    /// They need not be committed, the first may have been applied meanwhile, and a command that was sent twice is listed twice.
+    ///
+    /// `None` if the node has stopped or is overloaded.
+    pub async fn unapplied_commands(&self) -> Option<Vec<Bytes>> {
+        let (reply, answer) = oneshot::channel();
+        if self.port.offer(ClientInput::Unapplied { reply }).ok()? {
+            self.port.dispatch();
+        }
+        let mut bodies = Vec::new();
+        for entry in answer.await.ok()?.into_iter().filter(|entry| entry.kind == EntryKind::Commands) {
+            // What cannot be decoded changes nothing.
+            let commands = Batch::from_bytes(entry.payload).into_iter().flat_map(|batch| batch.commands);
+            bodies.extend(commands.map(|command| command.body));
+        }
+        Some(bodies)
     }
 
     /// Runs `look` when the machine's reader shows the state at exactly `slot`. No entry is applied meanwhile, so it must be quick.
