@@ -42,6 +42,9 @@ use crate::views::{Checkpoint, has_spare_disk, is_lost};
 /// How long a stop may spend on its checkpoint. Service managers kill a process after 30 seconds or more.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The core begins a lost transfer again at once. Without a delay, damage in the first chunk would keep a processor busy.
+const DAMAGE_RETRY_DELAY: Duration = Duration::from_millis(100);
+
 /// A replay may take this long, and this many times as long as writing a checkpoint. Those checkpoints therefore add at most a quarter to the
 /// time of applying entries.
 const REPLAY_TIME_MIN: Duration = Duration::from_secs(2);
@@ -468,7 +471,13 @@ impl Helper {
             }
             Job::Read { transfer, index } => match self.read(transfer, index) {
                 // Do not stop for this: the waiting peer cannot vote, so this member is needed until another one leads.
-                Err(error) if is_damage(&error) || is_lost(&error) => Request::ChunkLost { transfer },
+                Err(error) if is_damage(&error) => {
+                    // The transfer's other reads need not meet the damage, and wait, too.
+                    self.writers.remove(&transfer);
+                    std::thread::sleep(DAMAGE_RETRY_DELAY);
+                    Request::ChunkLost { transfer }
+                }
+                Err(error) if is_lost(&error) => Request::ChunkLost { transfer },
                 read => read?,
             },
         };
