@@ -65,7 +65,7 @@ pub async fn start_agent_with(
     (Api::of(registry, table), link)
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_agents_instances_and_sessions_go_with_its_node() {
     let (cluster, member) = start().await;
     let (agent, _link) = start_agent(&cluster, &member).await;
@@ -82,7 +82,7 @@ async fn an_agents_instances_and_sessions_go_with_its_node() {
     agent.watch("/v1/session/list", |found| *found == json!([])).await;
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_agent_answers_reads_and_heartbeats_without_a_member() {
     let (cluster, member) = start().await;
     let (agent, link) = start_agent(&cluster, &member).await;
@@ -96,7 +96,7 @@ async fn an_agent_answers_reads_and_heartbeats_without_a_member() {
     member.await_status("web", "critical").await;
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_agent_expires_its_own_ttl() {
     let (cluster, member) = start().await;
     let (agent, _link) = start_agent(&cluster, &member).await;
@@ -104,7 +104,7 @@ async fn an_agent_expires_its_own_ttl() {
     assert_eq!(member.await_status("web", "critical").await, "TTL expired");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_check_outside_allow_outbound_is_refused() {
     let (cluster, member) = start().await;
     let (agent, _link) = start_agent(&cluster, &member).await;
@@ -119,7 +119,7 @@ async fn a_check_outside_allow_outbound_is_refused() {
     assert_eq!(agent.get("/v1/agent/services").await.body, json!({}));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_stored_check_outside_allow_outbound_is_not_probed() {
     let (cluster, member) = start().await;
     member
@@ -142,7 +142,7 @@ async fn a_stored_check_outside_allow_outbound_is_not_probed() {
     assert_eq!(listener.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_agent_applies_its_callers_rights() {
     let (cluster, member) = start().await;
     cluster.enable_authentication("ann", "registry/services/web").await;
@@ -183,7 +183,7 @@ async fn an_agent_applies_its_callers_rights() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn changes_during_an_outage_survive_a_power_loss_and_results_do_not() {
     let (cluster, member) = start().await;
     let (disk, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
@@ -210,7 +210,7 @@ async fn changes_during_an_outage_survive_a_power_loss_and_results_do_not() {
     );
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_restart_keeps_the_results_of_ttl_checks_and_their_expiry() {
     let (cluster, member) = start().await;
     let (disk, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
@@ -249,7 +249,7 @@ async fn a_restart_keeps_the_results_of_ttl_checks_and_their_expiry() {
     assert_eq!(column(&member.get("/v1/session/list").await.body, "/ID"), [session]);
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_strict_agent_repairs_the_catalog_but_leaves_overridden_tags() {
     let cluster = TestCluster::start().await;
     let member = Api::of_strict_member(&cluster);
@@ -269,7 +269,7 @@ async fn a_strict_agent_repairs_the_catalog_but_leaves_overridden_tags() {
     member.watch("/v1/catalog/service/web?tag=primary", is_repaired).await;
 }
 
-#[tokio::test]
+#[sim_test::test(real)] // Its checks run scripts.
 async fn a_reload_replaces_what_files_define_or_changes_nothing() {
     let (cluster, member) = start().await;
     let file = Arc::new(Mutex::new(json!({ "name": "first" })));
@@ -309,7 +309,71 @@ async fn a_reload_replaces_what_files_define_or_changes_nothing() {
     assert_eq!(agent.get("/v1/agent/health/service/id/same").await.status, 200);
 }
 
-#[tokio::test]
+#[sim_test::test]
+async fn an_edited_check_keeps_its_result_and_its_sessions() {
+    let (cluster, member) = start().await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let file = Arc::new(Mutex::new(json!({ "ttl": "1h" })));
+    let read = file.clone();
+    let (agent, _link) = start_agent_with(&cluster, &member, |settings| {
+        settings.outbound = Outbound::new(AllowList::everything());
+        settings.read_definitions = Arc::new(move || {
+            let mut definitions = Definitions::new("app1", false);
+            definitions.add_service(json!({ "name": "web", "check": *read.lock().unwrap() }), "a:1").unwrap();
+            Ok(definitions)
+        });
+    })
+    .await;
+    agent.put("/v1/agent/check/pass/service:web?note=fine", json!(null)).await;
+    member.await_status("web", "passing").await;
+    let session = agent.session(json!({ "Checks": ["service:web"] })).await;
+
+    for edit in
+        [json!({ "ttl": "2h" }), json!({ "tcp": address, "interval": "1h", "success_before_passing": 3 })]
+    {
+        *file.lock().unwrap() = edit;
+        agent.put("/v1/agent/reload", json!(null)).await;
+        let check = &agent.get("/v1/agent/checks").await.body["service:web"];
+        assert_eq!((&check["Status"], &check["Output"]), (&json!("passing"), &json!("fine")));
+    }
+    member.watch("/v1/health/checks/web", |checks| checks[0]["Type"] == "tcp").await;
+    assert_eq!(column(&member.get("/v1/session/list").await.body, "/ID"), [session]);
+}
+
+#[sim_test::test]
+async fn a_restart_keeps_the_results_of_probes_unless_the_node_was_found_dead() {
+    for (liveness, expected) in [(Status::Passing, "passing"), (Status::Critical, "critical")] {
+        let (mut cluster, member) = start().await;
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let needing = |successes: u32| {
+            let check = json!({ "tcp": address, "interval": "1h", "success_before_passing": successes });
+            move |settings: &mut AgentSettings| {
+                settings.outbound = Outbound::new(AllowList::everything());
+                settings.read_definitions = Arc::new(move || {
+                    let mut definitions = Definitions::new("app1", false);
+                    definitions.add_service(json!({ "name": "web", "check": check }), "a:1").unwrap();
+                    Ok(definitions)
+                });
+            }
+        };
+        let (_agent, link) = start_agent_with(&cluster, &member, needing(1)).await;
+        member.await_status("web", "passing").await;
+        link.is_cut.store(true, Ordering::Relaxed);
+        cluster.restart_services();
+        let member = Api::of_member(&cluster);
+        member.registry.set_node_health("app1", liveness, "").await.unwrap();
+
+        // The new process gets no result of its own for an hour.
+        let (restarted, _link) = start_agent_with(&cluster, &member, needing(2)).await;
+        restarted.registry.old_results_replaced().await;
+        member.await_status("web", expected).await;
+        assert_eq!(restarted.get("/v1/agent/checks").await.body["service:web"]["Status"], expected);
+    }
+}
+
+#[sim_test::test]
 async fn edits_at_a_member_last_whether_the_agent_runs_or_not() {
     for restarts in [false, true] {
         let (cluster, member) = start().await;
@@ -355,7 +419,7 @@ async fn edits_at_a_member_last_whether_the_agent_runs_or_not() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_new_data_directory_adopts_registrations_but_not_what_old_files_defined() {
     let (mut cluster, member) = start().await;
     let with_file = |name: &'static str| {
@@ -387,7 +451,7 @@ async fn a_new_data_directory_adopts_registrations_but_not_what_old_files_define
         .await;
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn force_leave_removes_only_a_failed_agents_node() {
     let (cluster, member) = start().await;
     let (agent, link) = start_agent(&cluster, &member).await;
