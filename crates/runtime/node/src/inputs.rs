@@ -81,6 +81,8 @@ pub(crate) enum ClientInput {
     FreeSpace,
     /// Report where the log ends, and delay new writes for as long as `hold` says.
     LogEnd { hold: Option<Duration>, reply: oneshot::Sender<LogEnd> },
+    /// Report the entries that the leader has ordered, and that are not applied yet.
+    Unapplied { reply: oneshot::Sender<Vec<consensus::Entry>> },
     /// Refuse new requests, and confirm when every outstanding write has its outcome.
     Drain { drained: oneshot::Sender<()> },
 }
