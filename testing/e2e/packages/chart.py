@@ -199,7 +199,7 @@ class Scenario:
         run("ctr", "--namespace=k8s.io", "tasks", "kill", "--signal=SIGSTOP", container)
         shutil.rmtree(node.VOLUMES / volume / "data")
         run("ctr", "--namespace=k8s.io", "tasks", "kill", "--signal=SIGKILL", container)
-        advice = "remove it and add it again"
+        advice = "althing members replace"
         eventually(lambda: check(advice in str(release.pods()[pod]["status"]), "the pod's status does not say what to do"))
         check(pod not in release.serving(), "a member that has lost its data is ready")
         self.verify("a member is killed and loses its volume, and refuses to start empty")

@@ -59,6 +59,8 @@ pub enum Step {
     Add,
     /// The same, without a vote.
     AddLearner,
+    /// `althing members replace` removes it, and adds a member with its name and address.
+    Replace,
     /// It is started.
     Start,
     /// The others give it a vote.
@@ -115,7 +117,9 @@ impl Change {
             asked: None,
             refusal: Default::default(),
             is_released: false,
-            ends_process: steps.iter().any(|step| matches!(step, Step::Remove | Step::Add | Step::Mend)),
+            ends_process: steps
+                .iter()
+                .any(|step| matches!(step, Step::Remove | Step::Replace | Step::Add | Step::Mend)),
         }
     }
 
@@ -150,9 +154,9 @@ impl Change {
         self.steps.front() == Some(&Step::Mend)
     }
 
-    /// Whether the current step is [`Step::Remove`].
+    /// Whether the current step removes the member.
     pub fn is_removing(&self) -> bool {
-        self.steps.front() == Some(&Step::Remove)
+        matches!(self.steps.front(), Some(Step::Remove | Step::Replace))
     }
 
     /// Whether no step is left.
@@ -196,6 +200,13 @@ impl Change {
             }
             Step::Add => return Ok(self.ask(machines, |place, to| add(place, to, false))),
             Step::AddLearner => return Ok(self.ask(machines, |place, to| add(place, to, true))),
+            Step::Replace => {
+                let url = machines.cluster().peer_url(node);
+                return Ok(self.run(
+                    machines,
+                    format!("members replace {name} --peer-urls {url} --no-wait --wait 20s"),
+                ));
+            }
             Step::Start => {
                 machines.set_member(node, true);
                 machines.revive(node)?;

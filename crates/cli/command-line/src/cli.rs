@@ -225,7 +225,10 @@ pub fn refuse_ignored_limits(matches: &ArgMatches) -> Result<(), Failure> {
         | ("token", "create" | "revoke")
         | ("auth", "enable" | "disable")
         | ("resource", "grant" | "revoke")
-        | ("members", "add" | "remove" | "promote" | "update" | "drain" | "undrain" | "maintenance")
+        | (
+            "members",
+            "add" | "replace" | "remove" | "promote" | "update" | "drain" | "undrain" | "maintenance",
+        )
         | ("fork", "resume")
         | ("upgrade", "finalize")
         | ("mirror", "start" | "promote" | "forget")

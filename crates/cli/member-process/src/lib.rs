@@ -3,10 +3,12 @@
 mod check;
 mod first_start;
 mod initial_root;
+mod join;
 mod planted;
 mod rehearsal;
 mod restore_from;
 mod run;
 
 pub use check::check;
+pub use join::ReadLogin;
 pub use run::{Host, run};

@@ -43,6 +43,8 @@ pub struct Config {
     pub zone: Option<String>,
     /// How long a member may be down before its replicas go to others; `None` is for ever.
     pub replace_dead_after: Option<Duration>,
+    /// How long a stopping member goes on serving after it has begun to report "not ready".
+    pub shutdown_delay: Duration,
     /// Where the log and the state live.
     pub data_dir: PathBuf,
     /// What encrypts them.
@@ -59,6 +61,8 @@ pub struct Config {
     pub reuse_port: bool,
     /// Whether the cluster is being bootstrapped (`--initial-cluster-state new`).
     pub founding: bool,
+    /// `--join`: peer or client URLs of the cluster, for the first start.
+    pub join: Vec<Url>,
     /// The cluster's token.
     pub token: String,
     /// Which protocol the cluster runs; `None`: the one that its data or its other members say.
@@ -146,6 +150,7 @@ impl Config {
         clients.extend(ports.without_certificate());
         let peers = [&listen_peer[..], &members.advertised].concat();
         let encryption = encryption(settings)?;
+        let join = join(settings)?;
         if settings.is_on("outbound-proxy-from-env")? {
             service_kit::Proxies::warnings().into_iter().for_each(|warning| settings.warn(warning));
         }
@@ -160,11 +165,13 @@ impl Config {
             data_dir: data_dir.path.clone(),
             zone: zone(settings)?,
             replace_dead_after: settings.duration_at_least("replace-dead-after", Duration::from_secs(5))?,
+            shutdown_delay: settings.duration("shutdown-delay")?,
             advertise_client,
             encryption,
             ports,
             reuse_port: settings.is_on("socket-reuse-port")?,
-            founding: founding(settings)?,
+            founding: founding(settings)? && join.is_empty(),
+            join,
             token: data_dir.token.clone(),
             consensus: consensus(settings)?,
             heartbeat: Duration::from_millis(heartbeat_ms),
@@ -272,6 +279,19 @@ fn founding(settings: &Settings) -> Result<bool, Failure> {
     }
 }
 
+fn join(settings: &Settings) -> Result<Vec<Url>, Failure> {
+    let urls = urls(settings, "join")?;
+    let is_new = settings.value("initial-cluster-state").is_some() && founding(settings)?;
+    let list = ["initial-cluster", "discovery-srv"].into_iter().find(|name| !settings.text(name).is_empty());
+    match list.or(is_new.then_some("initial-cluster-state")) {
+        Some(other) if !urls.is_empty() => {
+            let what = format!("{} contradicts {}", settings.cite("join"), settings.cite(other));
+            Err(Failure::new(what).next("remove one of them"))
+        }
+        _ => Ok(urls),
+    }
+}
+
 fn consensus(settings: &Settings) -> Result<Option<ProtocolName>, Failure> {
     let unknown = |error: UnknownProtocol| {
         Failure::new(format_args!("{}: {error}", settings.cite(CONSENSUS)))
@@ -311,6 +331,17 @@ mod tests {
         let kinds: Vec<_> = config.listen_client.iter().map(|(_, kind)| *kind).collect();
         assert_eq!(kinds, [ListenerKind::Grpc, ListenerKind::Http, ListenerKind::Metrics]);
         assert_eq!(config.advertise_client.len(), 1);
+    }
+
+    #[test]
+    fn a_member_that_joins_never_founds_a_cluster() {
+        let join = ("join", "http://h:1");
+        assert!(!config(&[join]).unwrap().founding);
+        assert!(config(&[join, ("initial-cluster-state", "existing")]).is_ok());
+        for other in [("initial-cluster-state", "new"), ("initial-cluster", "default=http://localhost:2380")]
+        {
+            assert!(config(&[join, other]).unwrap_err().starts_with("--join contradicts --initial-cluster"));
+        }
     }
 
     #[test]

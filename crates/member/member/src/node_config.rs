@@ -11,6 +11,10 @@ use types::with_sources;
 
 use crate::ServedModel;
 
+/// The configuration of a member's replica of group 0.
+///
+/// # Errors
+/// The initial members cannot be told apart, or a peer certificate is unusable.
 pub fn node_config(config: &Config, models: &[ServedModel]) -> Result<node::Config, Failure> {
     let urls = |urls: &[Url]| urls.iter().map(Url::to_string).collect::<Vec<_>>();
     let members = &config.members;

@@ -120,6 +120,14 @@ fn find_self(config: &Config, answer: JoinResponse) -> Result<Found, JoinError> 
     Ok(Found { identity, has_run: answer.started.contains(&id) })
 }
 
+/// Checks that a member's peer port answers at `url`, and accepts this node's certificate.
+///
+/// # Errors
+/// Nothing answers there, or something else does.
+pub fn check_peer_port(config: &Config, url: &str) -> io::Result<()> {
+    ask(config, url).map(drop)
+}
+
 /// Asks the member at `url` for the membership.
 pub(crate) fn ask(config: &Config, url: &str) -> io::Result<JoinResponse> {
     let nobody = NodeId(0);

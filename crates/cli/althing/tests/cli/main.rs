@@ -16,6 +16,7 @@ mod invariants;
 mod keyspace_operations;
 mod keyspace_update;
 mod lock;
+mod members;
 mod mirror;
 mod process;
 mod reference;

@@ -1,6 +1,5 @@
-//! `althing members [list|add|remove|promote|update|drain|undrain|maintenance|can-stop]`: who belongs to the cluster, and who shall.
+//! `althing members [list|add|replace|remove|promote|update|drain|undrain|maintenance|can-stop]`: who belongs to the cluster, and who shall.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -9,13 +8,13 @@ use serde_json::{Value, json};
 
 use super::can_stop::{self, CanStopArgs};
 use super::drain;
+use super::replace::{self, ReplaceArgs};
 use crate::failure::{Failure, Outcome};
 use crate::output;
 use crate::table::Table;
-use api_types::placement::{ADDED_MEMBERS_PATH, MemberLoad, Placement, Role};
+use api_types::placement::{MemberLoad, Placement, Role};
 use client::Client;
-use client::api::ApiFailure;
-use client::members::{find_among, members};
+use client::members::{NamedMember, find_among, members, named_members};
 use client::proto::pb;
 
 /// `althing members`.
@@ -42,6 +41,8 @@ enum MembersCommand {
         #[arg(long)]
         learner: bool,
     },
+    /// Replace a dead member by a new one of the same name, and wait until that has caught up; safe to repeat
+    Replace(ReplaceArgs),
     /// Check that every keyspace keeps its quorum if a member stops, and that it can come back; exit with 1 if not
     CanStop(CanStopArgs),
     /// Remove a member permanently
@@ -94,6 +95,7 @@ pub async fn run(client: &Client, args: &MembersArgs) -> Outcome {
         MembersCommand::CanStop(args) => can_stop::run(client, args).await,
         MembersCommand::List => list(client).await,
         MembersCommand::Add { name, peer_urls, learner } => add(client, name, peer_urls, *learner).await,
+        MembersCommand::Replace(args) => replace::run(client, args).await,
         MembersCommand::Remove { member } => remove(client, member).await,
         MembersCommand::Promote { member } => promote(client, member).await,
         MembersCommand::Update { member, peer_urls } => update(client, member, peer_urls).await,
@@ -151,15 +153,8 @@ fn load_cells(load: &MemberLoad) -> [String; 4] {
 }
 
 async fn add(client: &Client, name: &str, peer_urls: &[String], is_learner: bool) -> Outcome {
-    if name.is_empty() || name.contains([',', '=']) {
-        return Err(Failure::new(format_args!("{name:?} cannot be a name in --initial-cluster"))
-            .next("use a name that is not empty and has no comma or equals sign"));
-    }
-    let request = pb::MemberAddRequest { peer_urls: trimmed(peer_urls), is_learner };
-    let answer = client.write(&request).await?;
+    let answer = client::members::add(client, name, trimmed(peer_urls), is_learner).await?;
     let added = answer.member.unwrap_or_default();
-    // Earlier releases keep no name. `find` then offers the id.
-    client.api_send::<Value>(http::Method::POST, ADDED_MEMBERS_PATH, &json!({ id(&added): name })).await.ok();
     let cluster: Vec<String> = answer
         .members
         .iter()
@@ -181,28 +176,17 @@ async fn add(client: &Client, name: &str, peer_urls: &[String], is_learner: bool
     ))
 }
 
-/// The member of this name or id. One that has not started has the name that it was added with.
+/// The member of this name or id. One that has not started has the name that it was added with, so it can make a name ambiguous.
 async fn find(client: &Client, member: &str) -> Result<pb::Member, Failure> {
-    let mut all = members(client).await?;
-    let found = find_among(all.clone(), member);
-    let is_unstarted = |it: &&pb::Member| it.name.is_empty();
-    let unstarted: Vec<_> = all
-        .iter()
-        .filter(is_unstarted)
-        .map(|it| format!("{} at {}", id(it), it.peer_urls.join(",")))
-        .collect();
-    if found.is_ok() || unstarted.is_empty() {
-        return found;
-    }
-    let mut names: BTreeMap<String, String> = match client.api_get(ADDED_MEMBERS_PATH).await {
-        Err(ApiFailure::Refused { status: http::StatusCode::NOT_FOUND, .. }) => BTreeMap::new(),
-        answer => answer?,
-    };
-    for one in all.iter_mut().filter(|it| it.name.is_empty()) {
-        one.name = names.remove(&id(one)).unwrap_or_default();
-    }
-    find_among(all, member).map_err(|failure| {
-        failure.next(format_args!("use an id; these members have not started: {}", unstarted.join(", ")))
+    let all = named_members(client).await?;
+    let unstarted = all.iter().map(|it| &it.member).filter(|it| it.name.is_empty());
+    let unstarted: Vec<_> = unstarted.map(|it| format!("{} at {}", id(it), it.peer_urls.join(","))).collect();
+    let named = all.into_iter().map(|NamedMember { name, member }| pb::Member { name, ..member });
+    find_among(named.collect(), member).map_err(|failure| match unstarted.is_empty() {
+        true => failure,
+        false => {
+            failure.next(format_args!("use an id; these members have not started: {}", unstarted.join(", ")))
+        }
     })
 }
 

@@ -14,6 +14,7 @@ pub mod move_leader;
 pub mod password;
 pub mod put;
 mod range;
+mod replace;
 pub mod role;
 pub mod show;
 pub mod status;

@@ -8,7 +8,7 @@ use std::path::Path;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
-use crate::client::ClientArgs;
+use crate::client::{ClientArgs, CredentialArgs};
 use crate::failure::Failure;
 use crate::protocol;
 use config::flags::{self, Flag, Support};
@@ -21,6 +21,9 @@ const EXIT_USAGE: u8 = 2;
 /// The client commands' TLS flags, and the server's flags that they are mistaken for.
 const CLIENT_TLS_FLAGS: [(&str, &str); 3] =
     [("cert", "cert-file"), ("key", "key-file"), ("cacert", "trusted-ca-file")];
+
+/// The flags of [`CredentialArgs`].
+const LOGIN_FLAGS: [&str; 6] = ["user", "password", "cacert", "cert", "key", "insecure-skip-tls-verify"];
 
 /// What was given on the command line.
 #[derive(Clone, Debug)]
@@ -35,6 +38,8 @@ pub struct ServeArgs {
     pub stop_with_stdin: bool,
     /// `--version`.
     pub version: bool,
+    /// The login and the certificates for a client URL in `--join`.
+    pub join_login: CredentialArgs,
     /// Flags of the client commands, which every subcommand accepts.
     client_flags: Vec<String>,
     /// The first word that is neither a flag nor a flag's value.
@@ -60,9 +65,10 @@ impl ServeArgs {
         Ok(())
     }
 
-    /// Warns about client flags, which `serve` accepts and ignores.
+    /// Warns about client flags, which `serve` accepts and ignores. Only `--join` uses the credentials.
     pub fn warn(&self, settings: &Settings) {
-        for name in &self.client_flags {
+        let joins = !settings.text("join").is_empty();
+        for name in self.client_flags.iter().filter(|name| !joins || !LOGIN_FLAGS.contains(&name.as_str())) {
             settings.warn(match CLIENT_TLS_FLAGS.iter().find(|(flag, _)| flag == name) {
                 Some((_, instead)) => format!(
                     "--{name} is for client commands and does not secure a server: \
@@ -115,6 +121,7 @@ impl FromArgMatches for ServeArgs {
             only_checks: matches.get_flag("check"),
             stop_with_stdin: matches.get_flag("stop-with-stdin"),
             version: matches.get_flag("version"),
+            join_login: CredentialArgs::from_arg_matches(matches)?,
             client_flags: client_flags.filter_map(|flag| flag.get_long().map(str::to_owned)).collect(),
             stray: value("stray"),
         })

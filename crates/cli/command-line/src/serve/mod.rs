@@ -21,5 +21,8 @@ pub fn run(args: &ServeArgs, host: Host) -> Outcome {
     args.check()?;
     let settings = Settings::gather(&args.given, args.config_file.as_deref(), settings::environment()?)?;
     args.warn(&settings);
-    if args.only_checks { member_process::check(settings) } else { member_process::run(settings, host) }
+    if args.only_checks {
+        return member_process::check(settings);
+    }
+    member_process::run(settings, &|is_secure| args.join_login.read(is_secure), host)
 }

@@ -43,6 +43,11 @@ const MEMBER: &[Flag] = &[
         "64MiB",
         "Althing only: bytes a second at which this member sends copies of replicas; 0 is no limit",
     ),
+    flag(
+        "shutdown-delay",
+        "0s",
+        "Althing only: how long a stopping member reports \"not ready\" before it closes its ports, so that load balancers notice",
+    ),
     flag("snapshot-count", "10000", "Applied entries between checkpoints, after which the log is truncated"),
     flag("snapshot-catchup-entries", "5000", "Log entries kept below a checkpoint for slow followers"),
     alias("experimental-snapshot-catchup-entries", "snapshot-catchup-entries"),
@@ -132,6 +137,12 @@ const CLUSTER: &[Flag] = &[
         "initial-cluster-state",
         "new",
         "`new` to bootstrap a cluster, `existing` to join one after being added",
+    ),
+    flag(
+        "join",
+        "",
+        "Althing only: at the first start, join the cluster at any of these URLs: a peer URL if this member \
+         was added, or a client URL to add itself with a client's login",
     ),
     flag(
         "initial-cluster-token",
