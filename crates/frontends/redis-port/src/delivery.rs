@@ -334,6 +334,7 @@ pub(crate) async fn read_mail(session: &mut Session) {
 
 fn write_push(session: &mut Session, mail: Mail) {
     let (is_subscriber, out) = (session.is_subscriber(), &mut session.out);
+    let length_before = out.bytes.len();
     match mail {
         Mail::Message { parts, .. } if is_subscriber || out.is_resp3 => {
             out.push(parts.len());
@@ -349,6 +350,7 @@ fn write_push(session: &mut Session, mail: Mail) {
         Mail::Monitor(line) => out.status(&line),
         _ => {}
     }
+    session.pushed_bytes += out.bytes.len() - length_before;
 }
 
 pub(crate) fn finish_wait(session: &mut Session, reply: &[u8]) {

@@ -95,6 +95,27 @@ fn filled(size: usize) -> Machine {
     machine
 }
 
+#[test]
+fn a_long_script_sets_bits_without_copying_their_string() {
+    let mut machine = Machine::default();
+    run(&mut machine, "setrange bits 20000000 x");
+    let script = "local t = {[{}] = 1} for i = 1, 100 do redis.call('setbit', 'bits', i * 999, 1) end \
+        redis.call('expire', 'bits', 99) return redis.call('getbit', 'bits', 999)";
+    let mut call = Batch::default();
+    call.commands.push(&[b"eval", script.as_bytes(), b"0"]);
+    let Some(crate::Refusal::LongScript(id)) = apply(&mut machine, Request::Batch(call)).refusal else {
+        panic!("the script has run in the log");
+    };
+    let bytes = allocation_counter::measure(|| {
+        let script = machine.reader().lock().long_script(id).unwrap();
+        let run = script.run(Default::default());
+        assert_eq!(run.outcome.replies, b":1\r\n");
+        run.steps.into_iter().for_each(|step| drop(apply(&mut machine, Request::Script(step))));
+    });
+    assert!(bytes.bytes_total < 2_000_000, "{bytes:?}");
+    assert_eq!(apply(&mut machine, Request::Batch(batch("bitcount bits 0 99999"))).replies, b":100\r\n");
+}
+
 /// The rows that `work` reads, and the bytes that it allocates.
 fn cost(work: impl FnOnce()) -> [u64; 2] {
     let before = visits::total();

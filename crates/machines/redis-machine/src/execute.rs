@@ -1,9 +1,12 @@
 //! Runs one command in the log: rights, expiry of its keys, then its code.
 
+use state_machine::Feature;
+
 use crate::context::{Class, Context};
 use crate::error::{Error, Result};
 use crate::expiry::expire_operands;
-use crate::long_script::{LOOKUP_FUEL, is_script_call};
+use crate::growth;
+use crate::long_script::{LOOKUP_FUEL, is_script_call, run_on_overlay};
 use crate::number::Notation;
 use crate::output::Output;
 use crate::replication::replicate_command;
@@ -33,6 +36,12 @@ pub(crate) fn execute(cx: &mut Context<'_>, spec: &Spec, args: &[&[u8]], out: &m
     if cx.database().has_expired(now_ms) {
         expire_operands(cx, spec, args);
     }
+    if cx.effects.script.is_recording()
+        && let Some(bit) = run_on_overlay(cx, spec, args)
+    {
+        out.flag(bit);
+        return Ok(());
+    }
     match spec.handler {
         Handler::Read(run) => {
             let result = run(cx.view(), args, out);
@@ -43,8 +52,12 @@ pub(crate) fn execute(cx: &mut Context<'_>, spec: &Spec, args: &[&[u8]], out: &m
             result
         }
         Handler::Logged(run) => {
+            // Before the write is recorded: the writes of a long script are applied without limits.
             if spec.has(flag::GROWS | flag::MAY_GROW) {
                 cx.state.check_hard_limit()?;
+                if cx.at.has(Feature::CheckedGrowth) {
+                    growth::check(cx, spec, args)?;
+                }
             }
             if cx.effects.script.is_recording() && !is_script_call(args[0]) {
                 cx.effects.script.record(&mut cx.caller, args);

@@ -34,6 +34,7 @@ pub mod follow;
 mod garbage;
 mod geohash;
 mod glob;
+mod growth;
 mod legacy;
 pub mod limits;
 mod long_script;
@@ -70,6 +71,7 @@ pub use commands::table;
 pub use error::{Error, Result, excerpt};
 pub use garbage::Garbage;
 pub use glob::Glob;
+pub use growth::padded_bytes;
 pub use long_script::{HoldStatus, LongScript, SCRIPT_LEASE_MS, ScriptRun, ScriptStep};
 pub use machine::Machine;
 pub use number::parse_i64;
@@ -78,7 +80,6 @@ pub use rdb::{
     Comparison, Difference, DumpedKey, Export, FollowerSnapshot, Import, Part, RdbDialect, RdbError, RdbFile,
     RdbKey, RdbTrailer, Setting,
 };
-pub use reader::cost::padded_bytes;
 pub use reader::large_values::{LargeValue, LargeValues};
 pub use reader::publish::Publication;
 pub use reader::scripts::Interpreter;

@@ -216,8 +216,13 @@ impl State {
     /// Fails if nothing at all may grow. Between the quota and this limit, scripts and transactions finish, consumers drain their
     /// queues and clients subscribe, as Redis lets them above `maxmemory`.
     pub(crate) fn check_hard_limit(&self) -> error::Result {
+        if self.fits_hard_limit(0) { Ok(()) } else { Err(Error::OVER_QUOTA) }
+    }
+
+    /// Whether the data stays within the hard limit if it grows by so much.
+    pub(crate) fn fits_hard_limit(&self, growth_bytes: u64) -> bool {
         let limit = self.quota_bytes.saturating_add(self.quota_margin());
-        if self.quota_bytes > 0 && self.used_memory() > limit { Err(Error::OVER_QUOTA) } else { Ok(()) }
+        self.quota_bytes == 0 || self.used_memory() + growth_bytes <= limit
     }
 
     /// Fails unless `size` more bytes may be remembered for `client`.

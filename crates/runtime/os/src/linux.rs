@@ -145,13 +145,16 @@ pub fn memory_limit() -> Option<u64> {
 fn cgroup_memory_limit(membership: &str, mount: &Path) -> Option<u64> {
     let limit_of = |line: &str| {
         let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
-        let file = match controllers {
-            "" => "memory.max",
-            "memory" => "memory.limit_in_bytes",
+        // Above `memory.high` the kernel does not end the process, but throttles it until it serves nothing.
+        let files: &[&str] = match controllers {
+            "" => &["memory.max", "memory.high"],
+            "memory" => &["memory.limit_in_bytes"],
             _ => return None,
         };
-        let read = |group| fs::read_to_string(mount.join(controllers).join(group).join(file)).ok();
-        Path::new(group).ancestors().filter_map(|group| read(group)?.trim().parse().ok()).min()
+        let paths = Path::new(group)
+            .ancestors()
+            .flat_map(|group| files.iter().map(move |file| mount.join(controllers).join(group).join(file)));
+        paths.filter_map(|path| fs::read_to_string(path).ok()?.trim().parse().ok()).min()
     };
     membership.lines().filter_map(limit_of).min()
 }
@@ -170,14 +173,19 @@ mod tests {
     #[test]
     fn the_lowest_limit_above_a_control_group_holds_in_both_versions() {
         let mount = tempfile::tempdir().unwrap();
-        for (file, limit) in
-            [("a/b/memory.max", "max"), ("a/memory.max", "700"), ("memory/memory.limit_in_bytes", "500")]
-        {
+        for (file, limit) in [
+            ("a/b/memory.max", "max"),
+            ("a/memory.max", "700"),
+            ("a/memory.high", "max"),
+            ("a/c/memory.high", "600"),
+            ("memory/memory.limit_in_bytes", "500"),
+        ] {
             let file = mount.path().join(file);
             fs::create_dir_all(file.parent().unwrap()).unwrap();
             fs::write(file, format!("{limit}\n")).unwrap();
         }
         assert_eq!(cgroup_memory_limit("0::/a/b\n", mount.path()), Some(700));
+        assert_eq!(cgroup_memory_limit("0::/a/c\n", mount.path()), Some(600));
         assert_eq!(cgroup_memory_limit("5:cpu:/a\n4:memory:/docker/1\n0::/\n", mount.path()), Some(500));
         assert_eq!(cgroup_memory_limit("0::/other\n", mount.path()), None);
     }

@@ -9,10 +9,11 @@ use redis_machine::{Request, Route, Spec, flag, padded_bytes, table};
 /// # Errors
 /// What is short.
 pub fn admit_command(keyspace: &str, spec: &Spec, args: &[&[u8]]) -> Result<(), Shortage> {
-    admit_command_on(keyspace, spec, args, || None)
+    admit_command_on(keyspace, spec, args, |padded| padded)
 }
 
-/// The same, for a caller who can find the `length` of the string that the command pads. It is asked only if the offset is large.
+/// The same for a caller who knows more. If a command pads a string to a large length, `unchecked_growth` turns that length into the
+/// bytes that the command adds and that the machine does not check itself.
 ///
 /// # Errors
 /// What is short.
@@ -20,13 +21,13 @@ pub fn admit_command_on(
     keyspace: &str,
     spec: &Spec,
     args: &[&[u8]],
-    length: impl FnOnce() -> Option<usize>,
+    unchecked_growth: impl FnOnce(usize) -> usize,
 ) -> Result<(), Shortage> {
     if spec.has(flag::GROWS) {
         admit_write(keyspace)?;
         let padded = padded_bytes(spec, args);
-        if padded > 0 && padded > buffer_bytes_max() && length().is_none_or(|length| length <= padded) {
-            admit_buffer(padded, "a Redis string of that length")?;
+        if padded > 0 && padded > buffer_bytes_max() {
+            admit_buffer(unchecked_growth(padded), "a Redis string of that length")?;
         }
     } else if fills_the_log(spec) {
         disk::admit(0)?;

@@ -30,18 +30,18 @@ pub(super) const COMMANDS: &[Spec] = &[
 ];
 
 /// Reads an offset in units of `width` bits.
-pub(super) fn parse_offset(text: &[u8], width: usize) -> Result<usize> {
+pub(crate) fn parse_offset(text: &[u8], width: usize) -> Result<usize> {
     let offset = parse_i64(text).and_then(|offset| usize::try_from(offset).ok()?.checked_mul(width));
     offset
         .filter(|offset| offset / 8 < STRING_BYTES_MAX)
         .ok_or(Error::fixed("ERR bit offset is not an integer or out of range"))
 }
 
-pub(super) fn bit(bytes: &[u8], at: usize) -> bool {
+pub(crate) fn bit(bytes: &[u8], at: usize) -> bool {
     bytes.get(at / 8).is_some_and(|byte| byte & (0x80 >> (at % 8)) != 0)
 }
 
-pub(super) fn set_bit(bytes: &mut [u8], at: usize, value: bool) {
+pub(crate) fn set_bit(bytes: &mut [u8], at: usize, value: bool) {
     let mask = 0x80 >> (at % 8);
     bytes[at / 8] = if value { bytes[at / 8] | mask } else { bytes[at / 8] & !mask };
 }

@@ -30,6 +30,7 @@ use std::sync::LazyLock;
 
 use state_machine::{Feature, Version};
 
+pub(crate) use self::bitmap::{bit, parse_offset, set_bit};
 pub(crate) use self::function::stats as function_stats;
 pub(crate) use self::program::{Callable, admit_from_script};
 pub(crate) use self::script::{remember_evaluated, replicated_info};

@@ -13,6 +13,7 @@ mod cost;
 mod detached;
 mod hold;
 mod journal;
+mod overlay;
 mod tracker;
 
 pub(crate) use cost::{
@@ -21,4 +22,5 @@ pub(crate) use cost::{
 pub use detached::{LongScript, ScriptRun};
 pub(crate) use hold::{Hold, IDLE_GRACE_MS, answer_while_held, apply_step, begin_hold, end_if_abandoned};
 pub use hold::{HoldStatus, SCRIPT_LEASE_MS, ScriptStep};
+pub(crate) use overlay::run_on_overlay;
 pub(crate) use tracker::{Tracker, is_script_call, run_or_undo};

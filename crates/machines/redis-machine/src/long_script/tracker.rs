@@ -3,6 +3,7 @@
 use types::Rng;
 
 use super::journal::Journal;
+use super::overlay::Overlay;
 use crate::args::is;
 use crate::context::Context;
 use crate::error::Error;
@@ -18,6 +19,8 @@ const PART_BYTES: usize = 1 << 20;
 pub(crate) struct Tracker {
     journal: Option<Journal>,
     pub(super) recording: Option<Recording>,
+    /// Empty unless it records.
+    pub(super) overlay: Overlay,
     /// Set once a script of the step has reached a limit. Nothing of the step then stays.
     pub(crate) failure: Option<Error>,
 }

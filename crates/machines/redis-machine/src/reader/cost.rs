@@ -1,7 +1,6 @@
 //! Estimates what a command takes before it runs, so that a member can move it to another thread or refuse it. No effect depends on this.
 
 use crate::args::is;
-use crate::limits::STRING_BYTES_MAX;
 use crate::number::parse_i64;
 use crate::spec::{Spec, flag};
 use crate::view::View;
@@ -53,21 +52,4 @@ pub(crate) fn scanned_bytes(view: View<'_>, spec: &Spec, args: &[&[u8]]) -> u64 
         | "georadiusbymember_ro" => sizes().sum(),
         _ => 0,
     }
-}
-
-/// The length to which a write pads a string: a command of a few bytes can ask for 512 MiB. 0 for other commands, and invalid offsets.
-pub fn padded_bytes(spec: &Spec, args: &[&[u8]]) -> usize {
-    let number = |arg: &[u8]| usize::try_from(parse_i64(arg)?).ok();
-    let field_offset = |field: &[&[u8]]| match field[2].strip_prefix(b"#") {
-        _ if !is(field[0], "set") && !is(field[0], "incrby") => None,
-        Some(index) => number(index)?.checked_mul(number(field[1].get(1..)?)?),
-        None => number(field[2]),
-    };
-    let bytes = match (spec.name, args) {
-        ("setrange", [_, _, offset, _]) => number(offset),
-        ("setbit", [_, _, offset, _]) => number(offset).map(|bits| bits / 8),
-        ("bitfield", _) => args.windows(3).filter_map(field_offset).max().map(|bits| bits / 8),
-        _ => None,
-    };
-    bytes.filter(|bytes| *bytes < STRING_BYTES_MAX).unwrap_or(0)
 }

@@ -209,3 +209,39 @@ fn keys(replica: &Replica) -> Vec<bytes::Bytes> {
     let records = snapshot.records(None).expect("in memory").flatten();
     records.filter(|record| record.space == Space(6)).map(|record| record.value).collect()
 }
+
+#[test]
+fn a_long_script_sees_the_bits_that_it_has_set_as_a_short_one_does() {
+    const COMMANDS: [&str; 14] = [
+        "'bitcount', 'b', 0, 9",
+        "'getrange', 'b', 0, 3",
+        "'setbit', 'b', 800000, 1",
+        "'setbit', 'b', 1, 2",
+        "'expire', 'b', 99",
+        "'expire', 'b', -1",
+        "'strlen', 'b'",
+        "'rename', 'b', 'c'",
+        "'copy', 'c', 'b', 'replace'",
+        "'copy', 'b', 'b', 'db', 1, 'replace'",
+        "'swapdb', 0, 1",
+        "'select', 0",
+        "'select', 1",
+        "'bitfield', 'b', 'incrby', 'u8', 0, 1",
+    ];
+    for seed in 0..200 {
+        let mut rng = Rng::new(seed);
+        let mut call = |_| match rng.below(4) {
+            0 => COMMANDS[rng.below(COMMANDS.len() as u64) as usize].to_owned(),
+            1 => format!("'getbit', 'b', {}", rng.below(8)),
+            _ => format!("'setbit', 'b', {}, {}", rng.below(8), rng.below(2)),
+        };
+        let calls = Vec::from_iter((0..24).map(|number| format!("redis.pcall({})", call(number))));
+        let [short, long] = ["", LEAVE].map(|prefix| {
+            let mut replica = Replica::new();
+            replica.run("setrange b 70000 x; setrange c 70000 y; select 1; setrange b 70000 z");
+            let replies = replica.eval(&format!("{prefix} return {{{}}}", calls.join(", ")));
+            (replies, replica.run("getrange b 0 0; getrange c 0 0; select 1; getrange b 0 0"))
+        });
+        assert_eq!(short, long, "seed {seed}");
+    }
+}

@@ -1,6 +1,7 @@
 //! The quota, and what counts towards it.
 
 use redis_machine::Request;
+use state_machine::Version;
 
 use crate::replica::{Replica, batch, client};
 
@@ -63,7 +64,8 @@ fn at_the_hard_limit_nothing_grows() {
     replica.quota_bytes = 100_000;
     replica.run("sadd set a; xadd jobs 1-1 f v; xgroup create jobs g 0; setrange big 6000000 x");
     // Its first write would let it finish.
-    let script = "redis.call('del', 'nothing') for i = 1, 100 do redis.call('copy', 'big', i) end";
+    let script =
+        "redis.call('del', 'nothing') for i = 1, 100 do redis.call('append', i, string.rep('x', 1e6)) end";
     assert!(replica.eval(script).starts_with(OVER_QUOTA));
     let used = replica.used_memory();
     assert!(used < 20 << 20, "{used}");
@@ -81,6 +83,40 @@ fn at_the_hard_limit_nothing_grows() {
     }
     assert_eq!(replica.used_memory(), used);
     assert_eq!(replica.run("flushall; set key 1"), "+OK +OK");
+}
+
+#[test]
+fn a_short_command_is_judged_by_what_it_adds_from_version_7_on() {
+    // 24 MB fit below the hard limit, and 48 MB do not.
+    let with_bitmap = |version| {
+        let mut replica = Replica::at(version);
+        replica.quota_bytes = 25_000_000;
+        assert_eq!(replica.run("setbit bits 191999999 1"), ":0");
+        replica
+    };
+    for (command, fits) in [
+        ("setbit bits 192000000 1", true),
+        ("setrange bits 24000000 x", true),
+        ("bitfield bits set u8 #24000000 1", true),
+        ("bitop not bits bits", true),
+        ("setbit bits 383999999 1", false),
+        ("setrange other 24000000 x", false),
+        ("bitfield other get u8 0 incrby u8 #24000000 1", false),
+        ("bitop not other bits", false),
+        ("copy bits other", false),
+        ("copy bits bits db 1", false),
+    ] {
+        let call = format!("return redis.call('{}')", command.replace(' ', "', '"));
+        // A table as a key makes a script leave the log.
+        let long = format!("local t = {{[{{}}] = 1}} {call}");
+        for way in [Vec::from_iter(command.split(' ')), vec!["eval", &call, "0"], vec!["eval", &long, "0"]] {
+            let mut replica = with_bitmap(Version(7));
+            let reply = replica.run_batch(batch(client(1, 1), std::slice::from_ref(&way)));
+            assert_eq!(reply.starts_with("-OOM"), !fits, "{way:?}: {reply}");
+            assert!(replica.used_memory() < 25_000_000, "{way:?}");
+        }
+        assert!(!with_bitmap(Version(6)).run(command).starts_with('-'), "{command}");
+    }
 }
 
 #[test]
