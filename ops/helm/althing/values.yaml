@@ -115,6 +115,9 @@ minReadySeconds: 30
 # How long a pod that is told to stop waits for `althing members can-stop`; 0 skips the check.
 stopWaitSeconds: 120
 
+# How long a pod then goes on serving while it reports "not ready", so that Services and load balancers drop it first.
+shutdownDelaySeconds: 5
+
 # A Secret whose entry `user` is NAME:PASSWORD. With authentication on, that check logs in with it, and so do commands run in a pod.
 login:
   secretName: ""

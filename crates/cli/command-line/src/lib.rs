@@ -57,7 +57,7 @@ pub use cli::help::GROUPS;
 pub fn main() -> ExitCode {
     let matches = cli::hints::matches(cli::command(), serve::command_line(std::env::args_os()));
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    check_options(&matches).and_then(|()| run(cli)).unwrap_or_else(|failure| failure.report())
+    process_kit::logging::finish(check_options(&matches).and_then(|()| run(cli)))
 }
 
 fn check_options(matches: &ArgMatches) -> Result<(), failure::Failure> {

@@ -4,14 +4,21 @@
 
 use std::net::Ipv4Addr;
 use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use built_in::Options;
 use config::settings::Settings;
 use config::{Config, flags};
 use member::Rehearsal;
+use os::BlockingCall;
 use report::failure::Failure;
+use types::sync::lock;
 
 use crate::check::{check_listeners, check_logging, check_writable};
+
+/// A file on a hung mount must not hold up the status for as long as its clients wait.
+const WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// `None` if a setting comes from a pipe or a device, which cannot be read twice.
 pub fn of(settings: &Settings, running: &Config) -> Option<Rehearsal> {
@@ -21,9 +28,31 @@ pub fn of(settings: &Settings, running: &Config) -> Option<Rehearsal> {
     if files.any(|file| file.exists() && !file.is_file()) {
         return None;
     }
-    let sources = settings.sources();
-    let running = running.clone();
-    Some(Box::new(move || rehearse(&sources.gather()?, &running)))
+    let inputs = Arc::new((settings.sources(), running.clone()));
+    let overdue = Mutex::new(None);
+    Some(Box::new(move || {
+        let inputs = inputs.clone();
+        within_wait(&overdue, move || rehearse(&inputs.0.gather()?, &inputs.1))
+    }))
+}
+
+/// Runs `rehearsal`, unless an earlier one is still `overdue`: each keeps a thread.
+fn within_wait(
+    overdue: &Mutex<Option<BlockingCall<Result<(), String>>>>,
+    rehearsal: impl FnOnce() -> Result<(), Failure> + Send + 'static,
+) -> Result<(), Failure> {
+    let hung =
+        || Failure::new("the file system of its configuration, or of a file that it names, does not answer");
+    if lock(overdue).as_ref().is_some_and(|call| call.pending_for().is_some()) {
+        return Err(hung());
+    }
+    let call = BlockingCall::start("rehearsal", || rehearsal().map_err(|failure| failure.what().to_owned()))
+        .map_err(|error| Failure::new(format_args!("cannot start a thread: {error}")))?;
+    let Some(outcome) = call.wait(WAIT_MAX) else {
+        *lock(overdue) = Some(call);
+        return Err(hung());
+    };
+    outcome.map_err(Failure::new)
 }
 
 fn rehearse(settings: &Settings, running: &Config) -> Result<(), Failure> {

@@ -1,12 +1,16 @@
 //! A server's log: one JSON object a line in the shape that etcd's zap logger writes, so that
 //! log collectors and scripts written for etcd read it, or plain lines for people.
+//!
+//! Each output has a [`LogQueue`], so an output that blocks holds up neither the server nor the other outputs.
 
 use std::fmt;
 use std::io::{self, Write};
-use std::sync::Mutex;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
 
-use os::LogFile;
-use report::failure::Failure;
+use os::{LogFile, LogOutput, LogQueue};
+use report::failure::{Failure, Outcome};
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::field::{Field, Visit};
@@ -50,18 +54,39 @@ pub fn init_to(level: &str, format: &str, outputs: &[&str]) -> Result<(), Failur
     });
     // It calls a merge failed that was only stopped with the node. One that does fail ends the node, which says why.
     let filter = filter.with_target("lsm_tree::compaction::worker", LevelFilter::OFF);
-    // Reporting a failed write would panic once the terminal has hung up.
-    let layer = tracing_subscriber::fmt::layer()
-        .log_internal_errors(false)
-        .with_writer(Mutex::new(Outputs::open(outputs)?));
+    let layer = tracing_subscriber::fmt::layer().with_writer(Arc::new(Outputs::open(outputs)?));
     let registry = tracing_subscriber::registry().with(filter);
     let started = match format {
         LogFormat::Json => registry.with(layer.event_format(Zap)).try_init(),
         LogFormat::Console => registry.with(layer.with_ansi(false).event_format(Console)).try_init(),
     };
     started.map_err(Failure::new)?;
+    flush_on_panic();
     reopen_on_signal()
         .map_err(|error| Failure::new(format_args!("cannot listen for SIGHUP and SIGUSR1: {error}")))
+}
+
+/// Waits a short time for the queued lines, before the process ends or is replaced. Returns whether standard error has taken its lines.
+pub fn flush() -> bool {
+    !LogQueue::flush_all().contains(&LogOutput::Stderr)
+}
+
+/// Writes the last lines of the log and then the failure, if any. Returns what the process ends with, even if standard error is blocked.
+pub fn finish(outcome: Outcome) -> ExitCode {
+    let can_print = flush();
+    outcome.unwrap_or_else(|failure| if can_print { failure.report() } else { failure.code() })
+}
+
+/// A panic's message follows the lines that led to it, and does not block its thread.
+fn flush_on_panic() {
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if flush() {
+            print(panic);
+        } else {
+            tracing::error!("{panic}");
+        }
+    }));
 }
 
 /// Checks the arguments of [`init_to`], and returns those of `outputs` that are files.
@@ -119,37 +144,35 @@ fn reopen_on_signal() -> io::Result<()> {
 }
 
 /// Everywhere that a line is written to.
-struct Outputs(Vec<Box<dyn Write + Send>>);
+struct Outputs(Vec<LogQueue>);
 
 impl Outputs {
     fn open(names: &[&str]) -> Result<Outputs, Failure> {
         let is_stderr = |name: &&str| STDERR.contains(name);
-        let mut outputs: Vec<Box<dyn Write + Send>> = Vec::new();
-        if names.is_empty() || names.iter().any(is_stderr) {
-            outputs.push(Box::new(io::stderr()));
-        }
-        for name in names.iter().filter(|name| !is_stderr(name)) {
-            outputs.push(match *name {
-                name if STDOUT.contains(&name) => Box::new(io::stdout()),
-                path => Box::new(LogFile::open(path).map_err(|error| {
-                    Failure::new(format_args!("--log-outputs: cannot open {path}: {error}"))
-                        .next("use stderr, stdout or a writable file")
-                })?),
-            });
-        }
-        Ok(Outputs(outputs))
+        let stderr = (names.is_empty() || names.iter().any(is_stderr)).then_some(LogOutput::Stderr);
+        let others = names.iter().filter(|name| !is_stderr(name)).map(|name| match *name {
+            name if STDOUT.contains(&name) => LogOutput::Stdout,
+            path => LogOutput::File(path.into()),
+        });
+        let open = |output: LogOutput| {
+            LogQueue::open(output.clone(), Duration::ZERO).map_err(|error| {
+                Failure::new(format_args!("--log-outputs: cannot open {output}: {error}"))
+                    .next("use stderr, stdout or a writable file")
+            })
+        };
+        stderr.into_iter().chain(others).map(open).collect::<Result<_, _>>().map(Outputs)
     }
 }
 
-impl Write for Outputs {
-    /// An output that fails, such as a file on a full disk, does not silence the others.
+/// The subscriber writes each line with one call.
+impl Write for &Outputs {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let failures = self.0.iter_mut().filter_map(|output| output.write_all(line).err());
-        failures.reduce(|first, _| first).map_or(Ok(line.len()), Err)
+        self.0.iter().for_each(|output| output.push(line));
+        Ok(line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.0.iter_mut().try_for_each(Write::flush)
+        Ok(())
     }
 }
 
@@ -274,7 +297,7 @@ impl Visit for Fields {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
+    use std::sync::Mutex;
 
     use super::*;
 

@@ -1,20 +1,17 @@
-//! The access log: one JSON object a line. Workers append to a buffer, so a slow disk costs lines, never requests.
+//! The access log: one JSON object a line. Workers append to a [`LogQueue`], so a slow or hung output costs lines, never requests.
 
-use std::io::{self, Write};
+use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use http::{HeaderMap, header};
-use metrics::Counter;
-use os::LogFile;
+use os::{LogOutput, LogQueue};
 use serde::Serialize;
-use types::sync::lock;
 
 use crate::message::credentials;
 
-const BUFFER_BYTES_MAX: usize = 8 << 20;
 /// Of one header, so that a client cannot fill the log faster than others.
 const VALUE_BYTES_MAX: usize = 512;
 const FLUSH_EVERY: Duration = Duration::from_millis(100);
@@ -28,11 +25,7 @@ pub enum AccessLogTarget {
     File(PathBuf),
 }
 
-pub(crate) struct AccessLog {
-    buffer: Mutex<Vec<u8>>,
-    out: Mutex<Box<dyn Write + Send>>,
-    pub(crate) dropped: Counter,
-}
+pub(crate) struct AccessLog(LogQueue);
 
 /// One request, or one TCP connection.
 #[derive(Serialize)]
@@ -109,22 +102,11 @@ impl AccessLogTarget {
 impl AccessLog {
     /// Opens the log, and starts the thread that writes it until the log is dropped.
     pub(crate) fn open(target: &AccessLogTarget) -> io::Result<Arc<AccessLog>> {
-        let out: Box<dyn Write + Send> = match target {
-            AccessLogTarget::Stdout => Box::new(io::stdout()),
-            AccessLogTarget::File(path) => Box::new(LogFile::open(path)?),
+        let output = match target {
+            AccessLogTarget::Stdout => LogOutput::Stdout,
+            AccessLogTarget::File(path) => LogOutput::File(path.clone()),
         };
-        let log = Arc::new(AccessLog {
-            buffer: Mutex::default(),
-            out: Mutex::new(out),
-            dropped: Counter::default(),
-        });
-        let weak = Arc::downgrade(&log);
-        std::thread::Builder::new().name("gateway-log".to_owned()).spawn(move || {
-            while weak.upgrade().inspect(|log| log.flush()).is_some() {
-                std::thread::sleep(FLUSH_EVERY);
-            }
-        })?;
-        Ok(log)
+        Ok(Arc::new(AccessLog(LogQueue::open(output, FLUSH_EVERY)?)))
     }
 
     pub(crate) fn write(&self, entry: &Entry<'_>) {
@@ -132,15 +114,17 @@ impl AccessLog {
         let mut line = Vec::with_capacity(512);
         serde_json::to_writer(&mut line, &Line { time, entry }).expect("an entry has only text keys");
         line.push(b'\n');
-        let mut buffer = lock(&self.buffer);
-        if buffer.len() < BUFFER_BYTES_MAX { buffer.extend_from_slice(&line) } else { self.dropped.add(1) }
+        self.0.push(&line);
     }
 
-    pub(crate) fn flush(&self) {
-        let mut out = lock(&self.out);
-        let lines = std::mem::take(&mut *lock(&self.buffer));
-        if out.write_all(&lines).and_then(|()| out.flush()).is_err() {
-            self.dropped.add(lines.iter().filter(|byte| **byte == b'\n').count() as u64);
+    pub(crate) fn dropped_lines(&self) -> u64 {
+        self.0.status().dropped_lines
+    }
+
+    /// Waits a short time for the last lines.
+    pub(crate) async fn flush(self: Arc<Self>) {
+        if !matches!(serving::spawn_blocking(move || self.0.flush()).await, Ok(true)) {
+            tracing::warn!("the access log is blocked: its last lines are lost");
         }
     }
 }

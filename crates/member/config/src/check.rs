@@ -111,7 +111,10 @@ pub fn dialing(options: Options) -> Result<(), Failure> {
     load(options, Tls::dialing)
 }
 
-fn load<C>(options: Options, open: fn(Options) -> Result<Tls<C>, TlsError>) -> Result<(), Failure> {
+fn load<C: Send + Sync + 'static>(
+    options: Options,
+    open: fn(Options) -> Result<Tls<C>, TlsError>,
+) -> Result<(), Failure> {
     let loaded = open(options.clone()).map_err(|error| Failure::new(with_sources(&error)))?;
     match options.cert_file.as_deref().map(Path::display).zip(loaded.expires_at()) {
         Some((path, end)) if end <= SystemTime::now() => {

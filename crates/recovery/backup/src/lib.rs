@@ -14,6 +14,7 @@
 mod any_model;
 mod backups;
 mod credentials;
+mod directory;
 mod file;
 mod pause;
 mod planted;
@@ -30,6 +31,7 @@ use replica_reader::Cluster;
 use report::failure::Failure;
 
 use credentials::CredentialsWatch;
+use directory::DirectoryWatch;
 pub use file::{keyspace_file, with_checksum};
 pub use stopped::StoppedMembers;
 
@@ -49,6 +51,8 @@ pub fn start(context: &Context, setup: &mut Setup) -> Result<Arc<Cluster>, Failu
         let destination = Destination::open_through(&settings.destination, cluster.host().outbound())?;
         if destination::is_remote(&settings.destination) {
             setup.collectors.push(CredentialsWatch::start(&cluster, destination.clone()));
+        } else {
+            setup.collectors.push(DirectoryWatch::start(&cluster, settings.destination.clone().into()));
         }
         setup.collectors.push(schedule::start(backups, run, destination, settings));
     }

@@ -29,7 +29,7 @@ mod time_limit;
 mod variables;
 mod writing;
 
-use std::path::PathBuf;
+use std::path::{Component, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -73,6 +73,19 @@ pub struct Destination {
 /// Whether a location is in S3.
 pub fn is_remote(location: &str) -> bool {
     location.starts_with(S3)
+}
+
+/// A path as `object_store` wants it: absolute, and without `..`. The directory itself is not touched, since its mount may hang.
+fn absolute(location: &str) -> std::io::Result<PathBuf> {
+    let mut path = PathBuf::new();
+    for component in std::path::absolute(location)?.components() {
+        path.push(component);
+        if component == Component::ParentDir {
+            // Only the file system knows the parent of a symbolic link.
+            path = path.canonicalize()?;
+        }
+    }
+    Ok(path)
 }
 
 impl Destination {
@@ -148,9 +161,7 @@ impl Destination {
                     return Err(unusable("it is neither a directory nor s3://BUCKET/PREFIX".into()));
                 }
                 _ => {
-                    let directory = std::fs::canonicalize(location)
-                        .or_else(|_| std::path::absolute(location))
-                        .map_err(|error| unusable(error.into()))?;
+                    let directory = absolute(location).map_err(|error| unusable(error.into()))?;
                     let store = LocalFileSystem::new().with_fsync(true);
                     (Arc::new(store), Path::from_absolute_path(&directory), Some(directory), None)
                 }

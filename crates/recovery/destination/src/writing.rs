@@ -139,8 +139,8 @@ impl Destination {
         }
     }
 
-    /// Writes a large file, which appears when the writer is shut down.
-    pub fn writer(&self, directory: &str, file: &str) -> BufWriter {
+    /// Writes a large file, which appears when the writer is shut down. Only for S3: in a directory it would block the runtime.
+    fn writer(&self, directory: &str, file: &str) -> BufWriter {
         BufWriter::with_capacity(self.store.clone(), self.path(directory).join(file), PART_BYTES)
             .with_max_concurrency(PARTS_IN_FLIGHT)
     }

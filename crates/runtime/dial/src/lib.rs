@@ -3,8 +3,11 @@
 //! hyper-util's connector races IPv6 against IPv4, and tries the addresses of each family in turn. So that a silent address does not
 //! use up the caller's time, a first round gives each only a moment. If none has answered, a second round is patient.
 //!
+//! The names of a cluster's own processes are looked up with [`resolve`], which outlasts a silent name server.
+//!
 //! Not here: the limit on the whole attempt, which the caller sets, and `--allow-outbound` and proxies (`service_kit::Outbound`).
 
+mod names;
 mod planted;
 
 use std::convert::Infallible;
@@ -22,6 +25,8 @@ use hyper_util::client::legacy::connect::dns::Name;
 use sim_hooks::planted;
 use tokio::net::{TcpStream, lookup_host};
 use tower_service::Service;
+
+pub use names::{SlowLookup, resolve, resolve_blocking, slow_lookups};
 
 /// What an address gets in the first round: more than a round trip between continents.
 pub const QUICK_TIMEOUT: Duration = Duration::from_millis(500);

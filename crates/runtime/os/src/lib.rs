@@ -6,18 +6,22 @@
 //! Syncing is not here. Use [`File::sync_all`](std::fs::File::sync_all) and [`File::sync_data`](std::fs::File::sync_data), never a
 //! raw `fsync`: on macOS only `F_FULLFSYNC` flushes the drive's cache, and the standard library issues it.
 
+mod blocking_call;
 #[cfg(all(target_os = "linux", any(test, not(feature = "portable"))))]
 mod linux;
 mod log_file;
+mod log_queue;
 #[cfg(any(test, not(target_os = "linux"), feature = "portable"))]
 mod portable;
 mod tcp_segments;
 mod usage;
 mod wakeup;
 
+pub use blocking_call::BlockingCall;
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 pub use linux::*;
 pub use log_file::LogFile;
+pub use log_queue::{LogOutput, LogQueue, LogStatus};
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 pub use portable::*;
 pub use tcp_segments::TcpSegments;

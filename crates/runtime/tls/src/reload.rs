@@ -1,9 +1,12 @@
 //! Certificates that are renewed while the process runs.
+//!
+//! The files are read on a thread of their own, because their mount may hang. The last configuration then stays in use.
 
 use std::fs;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 
+use os::BlockingCall;
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
 use types::sync::lock;
@@ -13,12 +16,30 @@ use crate::{Options, TlsError};
 
 /// How often the files are looked at, at most.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How long the connection that causes a look waits for it, so that it gets what was renewed before. No other connection waits.
+const LOOK_WAIT: Duration = Duration::from_millis(250);
+/// Files that have not answered for this long are reported.
+const HUNG_AFTER: Duration = Duration::from_secs(5);
 
 /// The latest configuration for a side: [`ServerConfig`] for who accepts, [`ClientConfig`] for who dials.
 #[derive(Debug)]
 pub struct Tls<C> {
+    source: Arc<Source<C>>,
+    last_look: Mutex<Look>,
+}
+
+/// When the files were last looked at, and the call that does so. It may not have ended.
+#[derive(Debug)]
+struct Look {
+    at: Instant,
+    call: Option<BlockingCall<()>>,
+}
+
+#[derive(Debug)]
+struct Source<C> {
     options: Arc<Options>,
     load: fn(&Arc<Options>) -> Result<C, TlsError>,
+    /// Never locked while a file is read.
     state: Mutex<State<C>>,
 }
 
@@ -28,7 +49,6 @@ struct State<C> {
     /// Until when that is good.
     expires_at: Option<SystemTime>,
     authorities: Vec<CertificateDer<'static>>,
-    looked_at: Instant,
     /// Why the files as they are now cannot be used.
     failure: Option<String>,
     /// Whether the files were refused only for the certificate's dates, so that time alone can make them usable.
@@ -48,11 +68,10 @@ impl Tls<ServerConfig> {
 
     /// Whether this port accepts certificates of any name from an authority that `other` trusts too.
     pub fn accepts_clients_of(&self, other: &Tls<ServerConfig>) -> bool {
-        let checks_names =
-            !self.options.allowed_common_names.is_empty() || !self.options.allowed_hostnames.is_empty();
-        let theirs = other.look(Instant::now()).authorities.clone();
-        !checks_names
-            && self.look(Instant::now()).authorities.iter().any(|authority| theirs.contains(authority))
+        let options = &self.source.options;
+        let checks_names = !options.allowed_common_names.is_empty() || !options.allowed_hostnames.is_empty();
+        let theirs = other.state().authorities.clone();
+        !checks_names && self.state().authorities.iter().any(|authority| theirs.contains(authority))
     }
 }
 
@@ -66,66 +85,93 @@ impl Tls<ClientConfig> {
     }
 }
 
-impl<C> Tls<C> {
+impl<C: Send + Sync + 'static> Tls<C> {
     fn open(options: Options, load: fn(&Arc<Options>) -> Result<C, TlsError>) -> Result<Tls<C>, TlsError> {
         let options = Arc::new(options);
         let stamps = stamps(&options);
         let latest = Arc::new(load(&options)?);
         let (expires_at, authorities) = (expiry(&options), authorities(&options));
-        let state = State {
-            latest,
-            expires_at,
-            authorities,
-            failure: None,
-            is_deferred: false,
-            looked_at: Instant::now(),
-            stamps,
-        };
-        Ok(Tls { options, load, state: Mutex::new(state) })
+        let state = State { latest, expires_at, authorities, failure: None, is_deferred: false, stamps };
+        Ok(Tls {
+            source: Arc::new(Source { options, load, state: Mutex::new(state) }),
+            last_look: Mutex::new(Look { at: Instant::now(), call: None }),
+        })
     }
 
     /// The configuration for the next connection: the last one that loaded without an error.
     pub fn latest(&self) -> Arc<C> {
-        self.latest_at(Instant::now())
+        self.state().latest.clone()
     }
 
     /// Until when what is shown to the next connection is good; `None` if nothing is shown.
     pub fn expires_at(&self) -> Option<SystemTime> {
-        self.look(Instant::now()).expires_at
+        self.state().expires_at
     }
 
-    /// Why the files that have changed since the start cannot be used. The next start would fail for that.
+    /// Why the files cannot be used as they are now. The next start would fail for that.
     pub fn reload_failure(&self) -> Option<String> {
-        self.look(Instant::now()).failure.clone()
-    }
-
-    /// For a connection that begins at `now`. The files are looked at once a second at most.
-    pub fn latest_at(&self, now: Instant) -> Arc<C> {
-        self.look(now).latest.clone()
-    }
-
-    fn look(&self, now: Instant) -> MutexGuard<'_, State<C>> {
-        let mut state = lock(&self.state);
-        if now.saturating_duration_since(state.looked_at) >= LOOK_EVERY {
-            state.looked_at = now;
-            let stamps = stamps(&self.options);
-            if state.stamps != stamps || state.is_deferred {
-                state.stamps = stamps;
-                self.reload(&mut state);
-            }
+        let failure = self.state().failure.clone();
+        let pending_for = lock(&self.last_look).call.as_ref().and_then(BlockingCall::pending_for);
+        if pending_for.is_some_and(|age| age >= HUNG_AFTER) {
+            let paths = Vec::from_iter(files(&self.source.options).map(|path| path.display().to_string()));
+            return Some(format!("the file system of {} does not answer", paths.join(" or ")));
         }
-        state
+        failure
     }
 
-    fn reload(&self, state: &mut State<C>) {
+    /// As [`latest`](Tls::latest) at the time `now`, but it waits for the files however long they take. For tests.
+    pub fn latest_at(&self, now: Instant) -> Arc<C> {
+        self.look(now, Duration::MAX);
+        lock(&self.source.state).latest.clone()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State<C>> {
+        self.look(Instant::now(), LOOK_WAIT);
+        lock(&self.source.state)
+    }
+
+    /// Looks at the files if that is due, and no earlier look still hangs.
+    fn look(&self, now: Instant, wait: Duration) {
+        let mut last = lock(&self.last_look);
+        if now.saturating_duration_since(last.at) < LOOK_EVERY
+            || last.call.as_ref().is_some_and(|call| call.pending_for().is_some())
+            || files(&self.source.options).next().is_none()
+        {
+            return;
+        }
+        let source = self.source.clone();
+        let call = BlockingCall::start("tls-files", move || source.reload_if_changed())
+            .inspect_err(|error| tracing::warn!(%error, "cannot look for new certificates"))
+            .ok();
+        *last = Look { at: now, call: call.clone() };
+        drop(last);
+        if let Some(call) = call {
+            call.wait(wait);
+        }
+    }
+}
+
+impl<C> Source<C> {
+    fn reload_if_changed(&self) {
+        let stamps = stamps(&self.options);
+        let mut state = lock(&self.state);
+        if state.stamps == stamps && !state.is_deferred {
+            return;
+        }
+        state.stamps = stamps;
         let is_in_date = state.expires_at.is_some_and(|end| SystemTime::now() < end);
+        drop(state);
+
         let loaded = (self.load)(&self.options);
         let dates = if is_in_date && loaded.is_ok() { check_dates(&self.options) } else { Ok(()) };
+        let (expires_at, authorities) = (expiry(&self.options), authorities(&self.options));
+
+        let mut state = lock(&self.state);
         state.is_deferred = dates.is_err();
         match dates.and(loaded) {
             Ok(latest) => {
                 (state.latest, state.failure) = (Arc::new(latest), None);
-                (state.expires_at, state.authorities) = (expiry(&self.options), authorities(&self.options));
+                (state.expires_at, state.authorities) = (expires_at, authorities);
                 tracing::info!(cert = ?self.options.cert_file, "certificates changed: the new ones are in use");
             }
             Err(error) if state.failure == Some(error.to_string()) => {}

@@ -25,7 +25,7 @@ pub const LISTENER: &str = "gossip";
 /// The usual gossip port, which is also Consul's.
 pub const PORT: u16 = 8301;
 
-/// How long the lookup of one seed may take.
+/// How long one round waits for the lookup of a seed. A slower lookup serves the next round.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Looks up `HOST:PORT`s and makes them the seeds. Keeps the old seeds if none is found.
@@ -34,8 +34,10 @@ pub fn set_seeds<'a>(gossip: &'a Gossip, authorities: &'a [String]) -> BoxFuture
         let is_ipv4 = gossip.me().address.is_ipv4();
         let mut seeds: Vec<SocketAddr> = Vec::new();
         for authority in authorities {
-            match tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host(authority)).await {
-                Ok(Ok(found)) => seeds.extend(found.filter(|address| address.is_ipv4() == is_ipv4)),
+            match tokio::time::timeout(LOOKUP_TIMEOUT, dial::resolve(authority)).await {
+                Ok(Ok(found)) => {
+                    seeds.extend(found.into_iter().filter(|address| address.is_ipv4() == is_ipv4))
+                }
                 Ok(Err(error)) => tracing::warn!(authority, %error, "cannot look up a gossip address"),
                 Err(_) => tracing::warn!(authority, "the lookup of a gossip address timed out"),
             }

@@ -54,13 +54,18 @@ impl Failure {
         self.next.as_deref()
     }
 
+    /// What the process ends with.
+    pub fn code(&self) -> ExitCode {
+        ExitCode::from(self.code)
+    }
+
     /// Prints it on standard error, and returns what the process ends with.
     pub fn report(&self) -> ExitCode {
         eprintln!("error: {}", printable(&self.what));
         if let Some(next) = &self.next {
             eprintln!("  help: {}", printable(next));
         }
-        ExitCode::from(self.code)
+        self.code()
     }
 }
 

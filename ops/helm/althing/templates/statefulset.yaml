@@ -30,7 +30,7 @@ spec:
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
-      terminationGracePeriodSeconds: {{ add $stopWait 30 }}
+      terminationGracePeriodSeconds: {{ add $stopWait (int .Values.shutdownDelaySeconds) 30 }}
       automountServiceAccountToken: false
       {{- with .Values.serviceAccountName }}
       serviceAccountName: {{ quote . }}
@@ -128,6 +128,11 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['topology.kubernetes.io/zone']
+            {{- with int .Values.shutdownDelaySeconds }}
+            # Not a flag, which the image of an earlier release would refuse.
+            - name: ETCD_SHUTDOWN_DELAY
+              value: {{ . }}s
+            {{- end }}
             # The chart's other variables are for `kubectl exec POD -- althing COMMAND`.
             - name: TMPDIR
               value: /var/lib/althing

@@ -4,6 +4,7 @@ mod caches;
 mod disk;
 mod idle;
 pub mod neighbours;
+mod outside;
 
 use std::fs;
 use std::time::Duration;
@@ -21,6 +22,7 @@ use rustix::process::Signal;
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
     descriptors(althing)?;
     hangup(althing)?;
+    outside::run(althing)?;
     memory(althing)?;
     idle::run(althing)?;
     caches::run(althing)?;

@@ -282,7 +282,7 @@ impl Gateway {
         drop(running);
         follower_ended.recv().await;
         if let Some(log) = &shared.access_log {
-            log.flush();
+            log.clone().flush().await;
         }
     }
 }

@@ -140,7 +140,7 @@ impl Collector for Monitor {
             "Bodies of requests and responses that are buffered on disk.",
             spooled,
         );
-        let dropped = log.map_or(0, |log| log.dropped.get());
+        let dropped = log.map_or(0, |log| log.dropped_lines());
         text.counter("althing_gateway_access_log_dropped_total", "Access log lines that were lost.", dropped);
         let table = self.shared.table.load_full().unwrap_or_default();
         let routes: Vec<_> =

@@ -7,13 +7,12 @@ use api_types::backup::manifest::{Manifest, Scheduled};
 use bytes::Bytes;
 use destination::{Destination, DestinationError};
 use encryption::{FileWriter, Keyring};
-use futures_util::TryStreamExt;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use keyspaces::Feature;
 use keyspaces::export::Export;
-use object_store::buffered::BufWriter;
 use recovery_core::scheduled_backups::WRITER_SILENCE_MAX;
 use sha2::{Digest, Sha256};
-use tokio::io::AsyncWriteExt;
+use tokio::sync::mpsc::{Sender, channel};
 
 use crate::backups::Backups;
 
@@ -73,17 +72,30 @@ async fn keyspaces(
     let keys = backups.cluster.keyspaces().config().encryption.as_ref();
     for entry in &mut manifest.keyspaces {
         let (file, mut digest) = (destination::file_name(entry)?, Sha256::new());
-        let mut object = destination.writer(name, &file);
-        let written = match backups.cluster.export_from(basis.clone(), &entry.name, false).await {
-            Ok(export) => write(export, (&mut object, &mut digest), keys).await,
-            Err(error) => Err(error),
+        let (parts, mut received) = channel(1);
+        let export = async {
+            let written = match backups.cluster.export_from(basis.clone(), &entry.name, false).await {
+                Ok(export) => write(export, (&parts, &mut digest), keys).await,
+                Err(error) => Err(error),
+            };
+            if let Err(error) = &written {
+                // Without it, the parts so far would become the file.
+                parts.send(Err(io::Error::other(error.to_string()))).await.ok();
+            }
+            drop(parts);
+            written
         };
-        let ended = match written {
-            Ok(_) => object.shutdown().await,
-            Err(_) => object.abort().await.map_err(io::Error::other),
+        let received = stream::poll_fn(move |cx| received.poll_recv(cx)).boxed();
+        let written = match tokio::join!(export, destination.put_parts(name, &file, received)) {
+            (Ok(_), Err(source)) => {
+                return Err(BackupError::Write {
+                    place: destination.location_of(&format!("{name}/{file}")),
+                    source,
+                });
+            }
+            // The destination's error is the export's own, or the reason for which that broke off.
+            (written, stored) => stored.and(written),
         };
-        let place = destination.location_of(&format!("{name}/{file}"));
-        ended.map_err(|source| BackupError::Write { place, source })?;
         if written.is_ok() {
             read_back(destination, name, &file, digest).await?;
         }
@@ -112,7 +124,7 @@ async fn read_back(
 
 async fn write(
     Export { mut data, gaps, .. }: Export,
-    (object, digest): (&mut BufWriter, &mut Sha256),
+    (parts, digest): (&Sender<io::Result<Bytes>>, &mut Sha256),
     keys: Option<&Keyring>,
 ) -> io::Result<Vec<String>> {
     let (queue, queued) = mpsc::channel();
@@ -125,7 +137,7 @@ async fn write(
         let chunks: Vec<_> = queued.try_iter().collect();
         for chunk in chunks {
             digest.update(&chunk);
-            object.put(chunk).await?;
+            parts.send(Ok(chunk)).await.map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))?;
         }
     }
     Ok(gaps)

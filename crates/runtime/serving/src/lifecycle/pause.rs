@@ -1,4 +1,4 @@
-//! Notices that the whole process has not run for a while: it was frozen, swapped out, or starved of CPU.
+//! Notices that the whole process has not run for a while: it was frozen, swapped out or starved of CPU, or its machine was suspended.
 //!
 //! A thread records the time at each tick. A task would not do, because a runtime that is merely busy runs it late. After a pause the
 //! thread may run later than the first read does, so every reader compares the clock with the last tick itself, and the first
@@ -8,7 +8,7 @@ use std::io;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use sim_hooks::{planted, reached};
 use tokio::sync::Notify;
@@ -27,8 +27,7 @@ const NEVER: u64 = u64::MAX;
 
 #[derive(Debug)]
 pub(super) struct PauseDetector {
-    origin: Instant,
-    /// When the process was last known to run, since `origin`. It rises only after a pause before it has been counted.
+    /// When the process was last known to run, by [`os::since_boot`]. It rises only after a pause before it has been counted.
     awake_at_ms: AtomicU64,
     count: AtomicU64,
     recent_ticks_left: AtomicU32,
@@ -42,13 +41,13 @@ pub(super) struct Watching(Arc<PauseDetector>);
 
 impl PauseDetector {
     pub(super) fn start(self: &Arc<Self>) -> io::Result<Watching> {
-        self.awake_at_ms.store(self.now_ms(), SeqCst);
+        self.awake_at_ms.store(now_ms(), SeqCst);
         let watching = Watching(self.clone());
         let detector = self.clone();
         std::thread::Builder::new().name("pauses".to_owned()).spawn(move || {
             while detector.is_started() {
                 std::thread::sleep(TICK);
-                detector.tick(detector.now_ms());
+                detector.tick(now_ms());
             }
         })?;
         Ok(watching)
@@ -61,7 +60,7 @@ impl PauseDetector {
     /// The number of pauses until now. It reads the clock, which takes no system call.
     #[inline]
     pub(super) fn count_now(&self) -> u64 {
-        self.observe(self.now_ms());
+        self.observe(now_ms());
         self.count()
     }
 
@@ -109,11 +108,12 @@ impl PauseDetector {
     fn gap(&self, now_ms: u64) -> Duration {
         Duration::from_millis(now_ms.saturating_sub(self.awake_at_ms.load(SeqCst)))
     }
+}
 
-    fn now_ms(&self) -> u64 {
-        let elapsed = self.origin.elapsed();
-        elapsed.as_secs() * 1000 + u64::from(elapsed.subsec_millis())
-    }
+/// An `Instant` would stand still while the machine is suspended.
+fn now_ms() -> u64 {
+    let elapsed = os::since_boot();
+    elapsed.as_secs() * 1000 + u64::from(elapsed.subsec_millis())
 }
 
 impl Watching {
@@ -140,7 +140,6 @@ impl Drop for Watching {
 impl Default for PauseDetector {
     fn default() -> PauseDetector {
         PauseDetector {
-            origin: Instant::now(),
             awake_at_ms: AtomicU64::new(NEVER),
             count: AtomicU64::default(),
             recent_ticks_left: AtomicU32::default(),
@@ -167,7 +166,7 @@ impl PauseDetector {
 mod tests {
     use super::*;
 
-    #[test]
+    #[sim_test::test]
     fn whoever_comes_first_counts_a_pause_once() {
         let pauses = PauseDetector::default();
         pauses.observe(60_000);
@@ -188,7 +187,7 @@ mod tests {
         assert_eq!((pauses.count(), pauses.is_recent()), (2, true));
     }
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn a_pause_is_recent_for_a_while_and_never_after_the_watch() {
         let pauses = Arc::new(PauseDetector { awake_at_ms: AtomicU64::new(0), ..PauseDetector::default() });
         let watching = Watching(pauses.clone());
@@ -208,9 +207,11 @@ mod tests {
         assert_eq!((pauses.count(), pauses.is_recent()), (2, false));
     }
 
-    #[test]
+    #[sim_test::test]
     fn a_reader_notices_a_pause_before_the_next_tick() {
-        let pauses = PauseDetector { origin: Instant::now() - 2 * GAP_MAX, ..PauseDetector::default() };
+        let pauses = PauseDetector::default();
+        // The last tick was at the boot.
+        std::thread::sleep((2 * GAP_MAX).saturating_sub(os::since_boot()));
         pauses.awake_at_ms.store(0, SeqCst);
         assert_eq!((pauses.count(), pauses.count_now()), (0, 1));
     }
