@@ -39,7 +39,7 @@ pub struct AgentArgs {
     /// Run the script checks in --config-dir; the API never accepts any
     #[arg(long)]
     enable_local_script_checks: bool,
-    /// Remove this machine's node when the agent stops; false keeps it, as critical [default: true]
+    /// Remove this machine's node when the agent stops; false keeps it, and a quick restart keeps its sessions [default: true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     leave_on_terminate: Option<bool>,
     /// The zone of this machine's instances, unless they name their own

@@ -117,10 +117,11 @@ pub async fn run(
     };
     tokio::select! {
         Err(failure) = async { tokio::try_join!(join, work) } => return Err(failure),
-        reason = stop => tracing::info!("{reason}: leaving the gossip group"),
+        reason = stop => tracing::info!("{reason}: stopping"),
     }
     let leave = async {
-        if gossip.name_conflict().is_none() {
+        // An agent that is to return says nothing, as in Consul. Its node and sessions then last until gossip finds it dead.
+        if config.leaves_on_terminate && gossip.name_conflict().is_none() {
             gossip.leave().await;
         }
     };

@@ -7,8 +7,9 @@
 //!
 //! Invariants:
 //! - SavedFirst  A definition is in the data directory before it is acknowledged or visible.
-//! - Unchecked   After a start, a check is critical until it has run or been reported. Only the result of a TTL check outlives
-//!   the process, and it outlives neither its TTL nor a reboot.
+//! - KeepsResult A result belongs to the check's id, so an edit of the check keeps it.
+//! - Unchecked   After a start, a check is critical until it has run or been reported, with two exceptions. The result of a TTL check
+//!   lasts for its TTL, unless the machine has rebooted. The result of a probe lasts if the node has counted as alive all along.
 
 mod data_dir;
 mod rows;

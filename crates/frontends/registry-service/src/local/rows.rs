@@ -23,6 +23,8 @@ pub(crate) struct Rows {
     node: Node,
     from_files: Arc<FromFiles>,
     has_adopted: bool,
+    /// Whether this process has looked for the results of its predecessor.
+    has_inherited: bool,
 }
 
 impl Rows {
@@ -34,6 +36,7 @@ impl Rows {
             node: node.clone(),
             from_files: from_files.into(),
             has_adopted,
+            has_inherited: false,
         };
         rows.apply(|txn| {
             catalog::register_node(txn, node);
@@ -189,7 +192,37 @@ impl Rows {
         });
     }
 
-    /// Replaces what files have defined. A check whose definition is unchanged keeps its result and its timers.
+    /// Once in each process, gives the checks that it has not probed yet their results from the catalog.
+    ///
+    /// It does so only if the node still counts as alive. Clients have then used those results all along, and the restart changes
+    /// nothing for them. After a longer absence the results are old, and would bring dead instances back.
+    pub(super) fn inherit_results(&mut self, remote: &Catalog) {
+        let liveness = remote.check(&Key::new(&self.node.name, catalog::LIVENESS_CHECK));
+        if std::mem::replace(&mut self.has_inherited, true)
+            || liveness.is_none_or(|check| check.status != Status::Passing)
+        {
+            return;
+        }
+        self.apply(|txn| {
+            let state = txn.state();
+            let is_probed = |check: &Check| match check.kind {
+                CheckKind::Http(_) | CheckKind::Tcp { .. } | CheckKind::Grpc { .. } => true,
+                CheckKind::Manual => state.scripts.contains_key(&check.id),
+                CheckKind::Ttl { .. } => false,
+            };
+            // The output of a probe is never empty.
+            for check in state.catalog.checks().filter(|check| is_probed(check) && check.output.is_empty()) {
+                if let Some(old) = remote.check(&check.key())
+                    && old.instance == check.instance
+                    && !old.output.is_empty()
+                {
+                    catalog::set_status(txn, check, old.status, &old.output);
+                }
+            }
+        });
+    }
+
+    /// Replaces what files have defined. A check keeps its result, and also its timers if its definition is unchanged.
     pub(super) fn set_definitions(&mut self, definitions: &Definitions) -> Result<(), ApiError> {
         let Definitions { instances, checks, scripts, node_meta, .. } = definitions;
         let from_files = FromFiles {
@@ -207,9 +240,17 @@ impl Rows {
             }
             for id in old.checks.iter().chain(checks.keys()) {
                 let key = Key::new(&node.name, id);
-                let is_same = txn.check(&key).map(|check| unchecked(check)) == checks.get(id).map(unchecked);
-                if !is_same || old_scripts.get(id) != scripts.get(id) {
-                    catalog::deregister_check(txn, &key);
+                let Some(current) = txn.check(&key) else { continue };
+                match checks.get(id).filter(|new| new.instance == current.instance) {
+                    None => _ = catalog::deregister_check(txn, &key),
+                    Some(new)
+                        if unchecked(new) == unchecked(current) && old_scripts.get(id) == scripts.get(id) => {
+                    }
+                    // The write also restarts the probe of a script, which is no part of the row.
+                    Some(new) if new.kind != CheckKind::Manual || scripts.contains_key(id) => {
+                        catalog::set_status(txn, new, current.status, &current.output)
+                    }
+                    Some(manual) => txn.put(&Row::Check(manual.clone())),
                 }
             }
             for instance in instances.values() {
@@ -266,8 +307,12 @@ fn take_instance(txn: &mut Transaction<'_>, remote: &Catalog, key: &Key, pinned:
         txn.delete(&RowKey::Check(check.key()));
     }
     for check in theirs.into_iter().filter(|check| !ours.contains(check)) {
-        if own.check(&check.key()).is_none_or(|same_id| !pinned.contains(&same_id.instance)) {
-            txn.put(&Row::Check(check));
+        match own.check(&check.key()) {
+            Some(same_id) if pinned.contains(&same_id.instance) => {}
+            Some(edited) if edited.instance == check.instance && check.kind != CheckKind::Manual => {
+                catalog::set_status(txn, &check, edited.status, &edited.output)
+            }
+            _ => txn.put(&Row::Check(check)),
         }
     }
 }

@@ -155,6 +155,7 @@ async fn round(registry: &Registry, local: &Local, copied_tags: &mut Tags) -> Re
             if !is_strict {
                 rows.take_edits(&remote.catalog, differing(&rows.state.catalog, &remote.catalog, name));
             }
+            rows.inherit_results(&remote.catalog);
             rows.apply(|txn| take_overridden_tags(txn, &remote.catalog, copied_tags));
             Ok((rows.state.catalog.clone(), rows.pinned()))
         })

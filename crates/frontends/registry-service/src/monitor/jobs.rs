@@ -149,7 +149,7 @@ async fn keep_probing(
 ) {
     let mut ticks = tokio::time::interval(Duration::from_millis(schedule.interval_ms.max(1)));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut streak = Streak::default();
+    let (mut streak, mut is_first) = (Streak::default(), true);
     loop {
         ticks.tick().await;
         let timeout = Duration::from_millis(schedule.timeout_ms);
@@ -165,10 +165,11 @@ async fn keep_probing(
         }
         registry.stats.probes.add(1);
         registry.stats.failed_probes.add(u64::from(outcome.status == Status::Critical));
-        if streak.confirms(outcome.status, schedule)
-            && let Err(error) = record(registry, key, kind, &outcome).await
-        {
-            tracing::debug!(check = key.id, %error, "cannot record the result of a check");
+        if streak.confirms(outcome.status, schedule) {
+            match record(registry, key, kind, &outcome, is_first).await {
+                Ok(()) => is_first = false,
+                Err(error) => tracing::debug!(check = key.id, %error, "cannot record the result of a check"),
+            }
         }
     }
 }
@@ -180,10 +181,19 @@ fn descriptor_shortage() -> Option<io::Error> {
     matches!(Errno::from_io_error(&error), Some(Errno::MFILE | Errno::NFILE)).then_some(error)
 }
 
-/// Writes a result if it is the first or changes the status. Outputs often vary, and would cost a write for each probe.
-async fn record(registry: &Registry, key: &Key, kind: &CheckKind, outcome: &Outcome) -> Result<(), ApiError> {
-    let is_news =
-        |check: &Check| check.kind == *kind && (check.status != outcome.status || check.output.is_empty());
+/// Writes a result if it changes the status. Outputs often vary, and would cost a write for each probe. The output of a job's first
+/// result is written too, because the stored one may be of an earlier definition.
+async fn record(
+    registry: &Registry,
+    key: &Key,
+    kind: &CheckKind,
+    outcome: &Outcome,
+    is_first: bool,
+) -> Result<(), ApiError> {
+    let is_news = |check: &Check| {
+        let is_outdated = check.output.is_empty() || (is_first && check.output != outcome.output);
+        check.kind == *kind && (check.status != outcome.status || is_outdated)
+    };
     if !wait_for(registry.own_states(), |_| true).await.catalog.check(key).is_some_and(|check| is_news(check))
     {
         return Ok(());

@@ -7,6 +7,7 @@ use bytes::{Buf, BufMut, Bytes};
 use futures_util::FutureExt;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
@@ -15,11 +16,14 @@ use service_kit::Outbound;
 use serving::Stream;
 use serving::http::Http1Client;
 use tls::rustls::pki_types::ServerName;
+use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 use url::Url;
 
 /// As in Consul.
 const REDIRECTS_MAX: usize = 10;
+/// The most that is read of an HTTP response.
+const HTTP_RESPONSE_BYTES_MAX: usize = 8 << 20;
 /// The most that is read of a gRPC response.
 const GRPC_RESPONSE_BYTES_MAX: usize = 4096;
 /// The compression flag and the length before each gRPC message.
@@ -80,8 +84,10 @@ pub(crate) fn target(kind: &CheckKind) -> Option<(String, u16)> {
 pub(super) async fn run(outbound: &Outbound, kind: &CheckKind, timeout: Duration) -> Outcome {
     let (label, result) = match kind {
         CheckKind::Http(http) => {
-            let probe = probe_http(outbound, http);
-            (format!("HTTP {} {}", http.method, http.url), tokio::time::timeout(timeout, probe).await)
+            // At the deadline the probe is polled first, so it can still give up a body and report the status.
+            let deadline = Instant::now() + timeout;
+            let probe = probe_http(outbound, http, deadline);
+            (format!("HTTP {} {}", http.method, http.url), timeout_at(deadline, probe).await)
         }
         CheckKind::Grpc { address, service, tls, tls_skip_verify, .. } => {
             let tls = tls.then_some(TlsMode { skips_verification: *tls_skip_verify, is_http2: true });
@@ -106,10 +112,10 @@ fn passing() -> Outcome {
     Outcome { status: Status::Passing, output: "Success".to_owned() }
 }
 
-async fn probe_http(outbound: &Outbound, check: &HttpCheck) -> Result<Outcome, Failure> {
+async fn probe_http(outbound: &Outbound, check: &HttpCheck, deadline: Instant) -> Result<Outcome, Failure> {
     let mut check = check.clone();
     for _ in 0..=REDIRECTS_MAX {
-        let response = send_http(outbound, &check).await?;
+        let response = send_http(outbound, &check, deadline).await?;
         let code = response.status();
         let status = match response.headers().get(header::LOCATION) {
             Some(location) if code.is_redirection() && !check.disable_redirects => {
@@ -139,8 +145,12 @@ fn redirected(mut check: HttpCheck, code: StatusCode, location: &str) -> Result<
     Ok(HttpCheck { url: to.into(), ..check })
 }
 
-/// The response's body is not read: every user can see a check's output, and the body may not be meant for them.
-async fn send_http(outbound: &Outbound, check: &HttpCheck) -> Result<Response<()>, Failure> {
+/// The response's body is discarded: every user can see a check's output, and the body may not be meant for them.
+async fn send_http(
+    outbound: &Outbound,
+    check: &HttpCheck,
+    deadline: Instant,
+) -> Result<Response<()>, Failure> {
     let uri: Uri = check.url.parse()?;
     let path = format!("{}{}", uri.path(), uri.query().map(|query| format!("?{query}")).unwrap_or_default());
     let mut request = Request::builder().method(check.method.as_str()).uri(path);
@@ -160,7 +170,19 @@ async fn send_http(outbound: &Outbound, check: &HttpCheck) -> Result<Response<()
     let kind = CheckKind::Http(check.clone());
     let io = connect(outbound, &kind, (uri.scheme_str() == Some("https")).then_some(tls)).await?;
     let Http1Client { mut sender, connection } = Http1Client::handshake(io).await?;
-    Ok(drive(connection, sender.send_request(request)).await?.map(drop))
+    let exchange = async {
+        let (head, body) = sender.send_request(request).await?.into_parts();
+        // As in Consul, the status counts even if the body breaks off or does not end.
+        timeout_at(deadline, discard(body)).await.ok();
+        Ok(Response::from_parts(head, ()))
+    };
+    drive(connection, exchange).await
+}
+
+/// Reads a body to its end. Otherwise the application would meet a broken pipe at every probe.
+async fn discard(body: Incoming) {
+    let mut body = Limited::new(body, HTTP_RESPONSE_BYTES_MAX);
+    while let Some(Ok(_)) = body.frame().await {}
 }
 
 async fn probe_grpc(

@@ -53,7 +53,7 @@ impl Backend {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn http_and_grpc_checks_follow_their_backend() {
     let (cluster, api) = start().await;
     let backend = Arc::new(Backend(AtomicU16::new(200)));
@@ -74,7 +74,7 @@ async fn http_and_grpc_checks_follow_their_backend() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_http_check_follows_redirects_unless_they_are_disabled() {
     let (cluster, api) = start().await;
     let url = format!("http://{}/moved", Arc::new(Backend(AtomicU16::new(200))).serve(&cluster).await);
@@ -85,10 +85,10 @@ async fn an_http_check_follows_redirects_unless_they_are_disabled() {
     }
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_tcp_check_fails_when_its_port_closes() {
     let (_cluster, api) = start().await;
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind(sim_test::free_address()).await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     api.register(json!({ "Name": "db", "Check": { "TCP": address, "Interval": "1s" } })).await;
     api.await_status("db", "passing").await;
@@ -96,7 +96,7 @@ async fn a_tcp_check_fails_when_its_port_closes() {
     assert!(api.await_status("db", "critical").await.contains("cannot connect"));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_ttl_expires_under_a_new_leader_too() {
     let (mut cluster, api) = start().await;
     api.register(json!({ "Name": "web", "Check": { "TTL": "500ms", "Status": "passing" } })).await;
@@ -105,7 +105,7 @@ async fn a_ttl_expires_under_a_new_leader_too() {
     assert_eq!(api.await_status("web", "critical").await, "TTL expired");
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn registering_again_keeps_the_status_and_maintenance_mode() {
     let (_cluster, api) = start().await;
     let definition = json!({ "Name": "web", "Check": { "TTL": "1h" } });
@@ -120,7 +120,7 @@ async fn registering_again_keeps_the_status_and_maintenance_mode() {
     assert_eq!((health.status, &health.body["Checks"][0]["Output"]), (429, &json!("slow")));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_https_check_verifies_the_certificate_unless_told_not_to() {
     let (cluster, api) = start().await;
     let authority = Authority::new();
@@ -148,7 +148,7 @@ async fn an_https_check_verifies_the_certificate_unless_told_not_to() {
     assert!(api.await_status("web", "critical").await.contains("certificate"));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn an_instance_that_stays_critical_is_deregistered() {
     let (cluster, api) = start().await;
     api.register(json!({ "Name": "web" })).await;
@@ -158,7 +158,7 @@ async fn an_instance_that_stays_critical_is_deregistered() {
     assert_eq!(api.get("/v1/agent/checks").await.body, json!({}));
 }
 
-#[tokio::test]
+#[sim_test::test]
 async fn a_password_in_a_checks_url_is_sent_and_never_shown() {
     let (_cluster, api) = start().await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -171,4 +171,22 @@ async fn a_password_in_a_checks_url_is_sent_and_never_shown() {
     assert!(head.starts_with("GET /a%20b ") && head.contains("Basic YW5uOnNlY3JldA=="), "{head}");
     stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
     assert!(!api.await_status("web", "passing").await.contains("cret"));
+}
+
+#[sim_test::test]
+async fn a_probe_reads_its_answer_and_needs_only_its_status() {
+    const PAGE_BYTES: usize = 6 << 20;
+    let (_cluster, api) = start().await;
+    for (name, announced_bytes) in [("whole", PAGE_BYTES), ("endless", 2 * PAGE_BYTES)] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/", listener.local_addr().unwrap());
+        api.register(json!({ "Name": name, "Check": { "HTTP": url, "Interval": "1h", "Timeout": "5s" } }))
+            .await;
+        let (mut socket, _) = listener.accept().await.unwrap();
+        assert_ne!(socket.read(&mut [0; 1024]).await.unwrap(), 0);
+        let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {announced_bytes}\r\n\r\n");
+        socket.write_all(head.as_bytes()).await.unwrap();
+        socket.write_all(&vec![b'x'; PAGE_BYTES]).await.expect("the probe does not hang up");
+        assert!(api.await_status(name, "passing").await.ends_with("200 OK"));
+    }
 }

@@ -81,6 +81,15 @@ impl Dialer {
     }
 
     pub(super) async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, OutboundError> {
+        self.look_up(host, port).await.map(|(allowed, _)| allowed)
+    }
+
+    /// The addresses that are allowed, of which there is at least one, and those that are not.
+    async fn look_up(
+        &self,
+        host: &str,
+        port: u16,
+    ) -> Result<(Vec<SocketAddr>, Vec<SocketAddr>), OutboundError> {
         let host = unbracketed(host);
         let not_allowed = || {
             serving::refusals::note("outbound", "not allowed", serving::health::ErrorKind::Outbound);
@@ -90,13 +99,19 @@ impl Dialer {
             return Err(not_allowed()); // not even a DNS query leaves
         }
         let found = tokio::net::lookup_host((host, port)).await.map_err(|error| failed(host, error))?;
-        let allowed: Vec<_> = found.filter(|address| self.allowed.allows(host, address.ip())).collect();
-        if allowed.is_empty() { Err(not_allowed()) } else { Ok(allowed) }
+        let (allowed, skipped): (Vec<_>, _) =
+            found.partition(|address| self.allowed.allows(host, address.ip()));
+        if allowed.is_empty() { Err(not_allowed()) } else { Ok((allowed, skipped)) }
     }
 
     pub(super) async fn connect(&self, host: &str, port: u16) -> Result<TcpStream, OutboundError> {
-        let addresses = self.resolve(host, port).await?;
-        dial::connect_any(&addresses).await.map_err(|error| failed(host, error))
+        let (addresses, skipped) = self.look_up(host, port).await?;
+        dial::connect_any(&addresses).await.map_err(|error| match skipped.first() {
+            Some(other) => {
+                failed(host, format!("{error}; --allow-outbound excludes its address {}", other.ip()))
+            }
+            None => failed(host, error),
+        })
     }
 
     pub(super) async fn secure(
