@@ -3,6 +3,8 @@
 //!
 //! The time from each step to the next acknowledged write is printed.
 
+mod moves;
+
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -16,9 +18,11 @@ use workloads::etcd::LoadOptions;
 use crate::outages::{self, EtcdLoad, Outage, Phase, Suite};
 use crate::plug::judge;
 
-/// How much load.
+/// Which scenario, and how much load.
 #[derive(clap::Args)]
 pub struct MembersOptions {
+    #[command(subcommand)]
+    part: Option<Part>,
     /// Writing clients.
     #[arg(long, default_value_t = 16)]
     writers: usize,
@@ -28,6 +32,12 @@ pub struct MembersOptions {
     /// Seed of the clients' choices.
     #[arg(long, default_value_t = 1)]
     seed: u64,
+}
+
+#[derive(clap::Subcommand)]
+enum Part {
+    /// Under TLS, each member gets a new address in turn, and a dead one is replaced; clients see no more than in a rolling restart.
+    Moves,
 }
 
 /// Keys that the clients share.
@@ -47,6 +57,9 @@ const EXIT_REMOVED: i32 = 3;
 /// # Errors
 /// If a step fails, writes do not go on, the recorded history does not hold, or the protocol offers no such changes.
 pub fn run(althing: &Althing, options: &MembersOptions) -> anyhow::Result<()> {
+    if let Some(Part::Moves) = options.part {
+        return moves::run(althing);
+    }
     let protocol = althing.consensus;
     ensure!(!protocol.capabilities().reconfigure.is_empty(), "the members of {protocol} cannot be changed");
     let ports = free_ports(3)?;
