@@ -1,6 +1,6 @@
 //! Tells the catalog when a member that is being drained has handed over all its rows.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use keyspaces::Keyspaces;
 use types::NodeId;
@@ -10,12 +10,26 @@ use crate::store::Store;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
+/// A drain says what it waits for this often.
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
+
 /// Runs while the catalog lists this member as handing over. `request_timeout` is that of the keyspace's requests.
 pub(crate) async fn finish_when_empty(store: Store, keyspaces: Keyspaces, request_timeout: Duration) {
+    let mut log_at = Instant::now() + LOG_INTERVAL;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
+        let unconfirmed = first_unconfirmed(&store).await;
+        if log_at <= Instant::now() {
+            log_at = Instant::now() + LOG_INTERVAL;
+            tracing::info!(
+                keyspace = store.name(),
+                rows_left = store.published().core.rows_to_hand_over,
+                awaited_member = unconfirmed.map(|member| member.to_string()),
+                "this member is still handing over the keys of an eventual keyspace"
+            );
+        }
         // A member with the old ring still sends writes here, and so does a request that it began before the change.
-        if !is_ring_agreed(&store).await {
+        if unconfirmed.is_some() {
             continue;
         }
         tokio::time::sleep(request_timeout).await;
@@ -27,14 +41,15 @@ pub(crate) async fn finish_when_empty(store: Store, keyspaces: Keyspaces, reques
     }
 }
 
-async fn is_ring_agreed(store: &Store) -> bool {
+/// A member that has another ring than this one, or does not answer.
+async fn first_unconfirmed(store: &Store) -> Option<NodeId> {
     let ring = store.published().ring;
     for member in ring.members() {
         if store.ask(*member, &RING_DIGEST, ()).await != Ok(ring.digest()) {
-            return false;
+            return Some(*member);
         }
     }
-    true
+    None
 }
 
 /// The member removes its files once it sees that the drain has ended. If it crashes first, and is undrained while it is down, it

@@ -43,6 +43,8 @@ pub(crate) struct Replica {
     config: Config,
     thread: JoinHandle<()>,
     drain: JoinSet<()>,
+    /// The digest of the ring that the core was last given.
+    ring_digest: Option<u64>,
     questions: [Registration; 2],
 }
 
@@ -132,7 +134,7 @@ impl Replica {
             updating: Default::default(),
             ring: definition.id,
         }));
-        Ok(Replica { store, config, thread, drain: JoinSet::new(), questions })
+        Ok(Replica { store, config, thread, drain: JoinSet::new(), ring_digest: None, questions })
     }
 
     /// Takes the keyspace's ring and options and the cluster's members as they are now.
@@ -142,9 +144,13 @@ impl Replica {
         definition: &Definition,
         members: &[MemberInfo],
     ) {
-        self.drain.shutdown().await;
         let (store, members) = (self.store.clone(), members.to_vec());
         let ring = Ring::new(&definition.members, self.config.quorums.n());
+        // A drain waits for seconds under one ring. If it began again whenever a user or an option changes, it might never end.
+        let is_new_ring = self.ring_digest.replace(ring.digest()) != Some(ring.digest());
+        if is_new_ring {
+            self.drain.shutdown().await;
+        }
         let options = Options::of(&definition.keyspace).unwrap_or_else(|_| store.options());
         store.0.options.send_replace(options);
         let told = ::supervisor::spawn_blocking(move || {
@@ -154,7 +160,7 @@ impl Replica {
         });
         told.await.ok();
         let me = keyspaces.default_store().id();
-        if definition.members.iter().any(|member| member.id == me && member.is_leaving) {
+        if is_new_ring && definition.members.iter().any(|member| member.id == me && member.is_leaving) {
             let timeout = self.config.request_timeout;
             let finish = move |(store, keyspaces)| drain::finish_when_empty(store, keyspaces, timeout);
             ::supervisor::spawn_in(
