@@ -13,7 +13,8 @@ use recovery_core::mirror::{Moment, Outcome, Phase, Role, Stage, Supersession, S
 use sim_hooks::{planted, reached};
 use state_machine::mirror::Action;
 use timeline::time::now_ms;
-use tokio::time::{Instant, sleep};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::driver::Session;
 use crate::error::{Error, Refusal};
@@ -208,16 +209,81 @@ impl Session {
     async fn apply_last_cut(&self, source: &Source, known: &mut KnownPages) -> Result<()> {
         planted!(SwitchoverWithoutLastCut => return Ok(()));
         self.catch_up_rings(source, known).await?;
-        with_retries(|| self.catch_up(source)).await
+        with_retries(|| async {
+            self.receive_cut(source, &|| ()).await?;
+            self.apply_due(0).await
+        })
+        .await
     }
 
+    /// One round. It receives while it applies, as a mirror that follows does. If the two took turns, a mirror that keeps up with its
+    /// source could still fall behind during a switchover.
     async fn catch_up(&self, source: &Source) -> Result<()> {
         self.receive_cut(source, &|| ()).await?;
-        self.apply_due(0).await
+        let receive_more = || async {
+            self.receive_cut(source, &|| ()).await.ok(); // the next round meets the error again
+        };
+        repeat_during(self.apply_due(0), source.cut_period(), receive_more).await
     }
+}
+
+/// Repeats `step`, each time after `pause`, until `work` ends. A step that has begun is finished, since a write of the relay log that is
+/// dropped may still commit, and would then make the next one fail.
+async fn repeat_during<T, F: Future<Output = ()>>(
+    work: impl Future<Output = T>,
+    pause: Duration,
+    step: impl Fn() -> F,
+) -> T {
+    let (is_working, mut ended) = oneshot::channel::<()>();
+    let work = async {
+        let outcome = work.await;
+        drop(is_working);
+        outcome
+    };
+    let repeat = async {
+        while timeout(pause, &mut ended).await.is_err() {
+            step().await;
+        }
+    };
+    tokio::join!(work, repeat).0
 }
 
 /// Repeats an attempt that an election on either side can make fail. A refusal is final.
 async fn with_retries<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
     timing::retry_until(STAGE_TIMEOUT, RETRY_DELAY, attempt, |error| !error.is_refusal()).await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use tokio::sync::Notify;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn cuts_are_received_during_a_long_apply_and_the_last_one_is_finished() {
+        let (begun, finished, second_has_begun) = (Cell::new(0), Cell::new(0), Notify::new());
+        let has_applied = Notify::new();
+        let apply = async {
+            second_has_begun.notified().await;
+            has_applied.notify_one();
+        };
+        let receive = || async {
+            begun.set(begun.get() + 1);
+            if begun.get() == 2 {
+                second_has_begun.notify_one();
+                has_applied.notified().await;
+            }
+            finished.set(finished.get() + 1);
+        };
+        repeat_during(apply, Duration::ZERO, receive).await;
+        assert_eq!((begun.get(), finished.get()), (2, 2));
+    }
+
+    #[tokio::test]
+    async fn a_short_apply_waits_for_no_further_cut() {
+        let receive = || async { panic!("a cut was fetched") };
+        repeat_during(async {}, Duration::from_secs(3600), receive).await;
+    }
 }
