@@ -13,7 +13,7 @@ use crate::forks::MemberCopy;
 use crate::mix::Feature;
 use crate::setup::Setup;
 use crate::site::{Lane, Site};
-use crate::{damage, failing_requests};
+use crate::{damage, failing_requests, mild};
 
 /// One procedure.
 pub struct Action {
@@ -72,10 +72,10 @@ const INSPECTIONS: [&str; 9] = [
 ];
 
 pub fn find(name: &str) -> Option<&'static Action> {
-    ACTIONS.iter().find(|action| action.name == name)
+    ACTIONS.iter().chain(mild::ACTIONS).find(|action| action.name == name)
 }
 
-const fn routine(name: &'static str, weight: usize, fits: Fits, begin: Begin) -> Action {
+pub const fn routine(name: &'static str, weight: usize, fits: Fits, begin: Begin) -> Action {
     Action { name, weight, fits, is_routine: true, begin }
 }
 
@@ -129,9 +129,13 @@ fn await_restart(site: &mut Site, node: usize) {
 /// A copy of the member's disk starts on another machine.
 fn clone(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
     let copy = site.cluster.dir().join("clone");
-    if copy.exists() || !site.cluster.nodes[node].data_dir.exists() {
+    // An old disk is repaired only by a quorum of the others, so it is kept apart from damage and from changes of members.
+    let is_spared = site.is_free(Lane::Members) && site.damaged.is_none_or(|damaged| damaged == node);
+    if copy.exists() || !site.cluster.nodes[node].data_dir.exists() || !is_spared {
         return Ok(());
     }
+    site.cloned = Some(node);
+    site.change(Lane::Members, node, lasts, &[&[Step::Hold]])?;
     kill(site, node, Duration::ZERO)?;
     let mut copy = MemberCopy::of(site, node, &copy)?;
     site.after(lasts / 2, move |site| {
@@ -146,7 +150,7 @@ fn clone(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A copy that advertises its own address ends when its original does. Alone it is a member that has moved, whose old disk must not return.
+/// A copy that advertises its own address ends when its original does. Alone it would be a move, which the clients cannot follow.
 fn run_beside(site: &mut Site, node: usize, twin: sim_env::Process, lasts: Duration) {
     const POLL: Duration = Duration::from_millis(10);
     match lasts.checked_sub(POLL).filter(|_| !site.is_restarting(node)) {
@@ -179,7 +183,8 @@ fn replace(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> 
 }
 
 fn replace_dead(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
-    site.change(Lane::Members, node, lasts, &[&[Step::CanStop, Step::Empty, Step::Hold, Step::Remove], &JOIN])
+    let steps = [Step::CanStop, Step::Empty, Step::Hold, Step::Replace, Step::Start, Step::Vote];
+    site.change(Lane::Members, node, lasts, &[&steps])
 }
 
 /// Each member in turn, as soon as the cluster allows it.

@@ -85,9 +85,7 @@ fn restore_copy(admin: &Client) -> anyhow::Result<String> {
         let said = format!("{error:#}");
         let question = said.lines().find(|line| line.contains("of an earlier cluster has"));
         let chosen = question.and_then(|line| line.split_whitespace().nth(1)).ok_or(error)?;
-        excuses::grant(
-            "a restore asks for the name of a timeline that has far fewer keys than an earlier one",
-        );
+        excuses::grant("a restore asks for the name of a timeline", "an old backup was restored");
         restore(chosen)
     })
 }

@@ -33,9 +33,12 @@ pub struct Args {
     /// Run each seed in two processes, and compare their trace hashes
     #[arg(long)]
     pub twice: bool,
-    /// For each planted bug, find the first seed that fails only with it; --seeds defaults to 500
-    #[arg(long, conflicts_with_all = ["seed", "minutes", "twice", "keep_going", "jobs"])]
+    /// For each planted bug, find a seed that fails only with it; --minutes and --seeds are for each bug [default: 500 seeds]
+    #[arg(long, conflicts_with_all = ["seed", "twice", "keep_going"])]
     pub bugbank: bool,
+    /// Search only for this many bugs, which the first seed draws
+    #[arg(long, value_name = "N", requires = "bugbank", conflicts_with = "plant")]
+    pub sample: Option<NonZeroUsize>,
     /// Seeds at a time [default: one per core]
     #[arg(long, value_name = "N")]
     pub jobs: Option<NonZeroUsize>,
@@ -92,7 +95,7 @@ pub struct Options {
     #[arg(long)]
     bucket: bool,
     /// Have this feature; repeatable
-    #[arg(long, value_name = "FEATURE", value_parser = PossibleValuesParser::new(mix::FEATURES.map(|it| it.1)))]
+    #[arg(long, value_name = "FEATURE", value_parser = PossibleValuesParser::new(mix::features().map(|it| it.1)))]
     with: Vec<String>,
     /// Do not draw this feature or service, or the knobs whose names begin so; repeatable
     #[arg(long, value_name = "NAME", value_parser = parse_choice)]
@@ -122,6 +125,11 @@ impl Options {
     pub fn pins(&self, name: &str) -> bool {
         self.features().chain(self.service.iter().map(String::as_str)).any(|it| it == name)
             || (self.all_dialogues && DIALOGUES.iter().any(|it| it.name == name))
+    }
+
+    /// Whether they forbid the seed to draw this feature or service.
+    pub fn leaves_out(&self, name: &str) -> bool {
+        self.without.iter().any(|it| it == name)
     }
 
     /// Whether the seed chooses the services.
@@ -162,7 +170,7 @@ impl Options {
 }
 
 fn parse_choice(name: &str) -> Result<String, &'static str> {
-    let is_known = mix::FEATURES.iter().any(|it| it.1 == name)
+    let is_known = mix::features().any(|it| it.1 == name)
         || services::all().any(|it| it.name == name)
         || sim_hooks::simulated::knobs().any(|knob| (knob.name)().starts_with(name));
     is_known.then(|| name.to_owned()).ok_or("no feature, service or knob has this name")

@@ -2,11 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
+use std::sync::Mutex;
 
 use serde_json::json;
+use types::sync::lock;
 
 use crate::args::Args;
-use crate::child::{Failure, Job};
+use crate::child::{Job, Report};
+use crate::mix::rng_of;
+use crate::sweep::sweep;
 
 const DEFAULT_SEEDS: u64 = 500;
 
@@ -38,61 +42,69 @@ pub fn bugs() -> BTreeMap<String, (Vec<String>, &'static str)> {
     bugs
 }
 
-/// Prints a row for each bug, or for the one of `--plant`. Fails if one is not found.
+/// Prints a row for each bug, for `--sample` of them, or for the one of `--plant`. Fails if one is not found.
 pub fn run(args: &Args, first: &Job) -> anyhow::Result<ExitCode> {
     if !args.json {
-        println!("| bug | crates | effect | caught by | seed |\n|---|---|---|---|---|");
+        println!("| bug | crates | effect | caught by | seed | seeds tried |\n|---|---|---|---|---|---|");
     }
-    let mut holds_without_bug = BTreeMap::new();
-    let mut code = ExitCode::SUCCESS;
     let is_wanted =
         |name: &str| first.options.plant.as_ref().map_or(!OF_OTHER_CHECKS.contains(&name), |it| it == name);
-    for (name, (crates, effect)) in bugs().into_iter().filter(|(name, _)| is_wanted(name)) {
-        let (job, failure) = search(args, first, &name, &mut holds_without_bug)?.unzip();
-        if job.is_none() {
+    let mut wanted = Vec::from_iter(bugs().into_iter().filter(|(name, _)| is_wanted(name)));
+    if let Some(count) = args.sample {
+        wanted.sort_by_cached_key(|(name, _)| rng_of(first.seed, name).next_u64());
+        wanted.truncate(count.get());
+    }
+    let holds_without_bug = Mutex::default();
+    let mut code = ExitCode::SUCCESS;
+    for (name, (crates, effect)) in wanted {
+        let mut planted = first.clone();
+        planted.options.plant = Some(name.clone());
+        let count = args.seeds.or(args.minutes.map(|_| u64::MAX)).unwrap_or(DEFAULT_SEEDS);
+        let reports = sweep(args, &planted, count, &|job| try_seed(args, job, &name, &holds_without_bug))?;
+        let tried = reports.len();
+        let caught = reports.into_iter().find_map(|report| Some((report.seed, report.failure?)));
+        if caught.is_none() {
             code = ExitCode::FAILURE;
         }
         if args.json {
-            println!("{}", json!({ "bug": name, "run": job, "failure": failure }));
+            let (job, failure) = caught.map(|(seed, failure)| (Job { seed, ..planted }, failure)).unzip();
+            println!("{}", json!({ "bug": name, "run": job, "failure": failure, "seeds": tried }));
         } else {
-            let found = failure.zip(job).map(|(failure, job)| format!("{} | {}", failure.check, job.seed));
-            println!(
-                "| `{name}` | {} | {effect} | {} |",
-                crates.join(", "),
-                found.as_deref().unwrap_or("NOT FOUND |")
-            );
+            let found = caught.map(|(seed, failure)| format!("{} | {seed}", failure.check));
+            let found = found.as_deref().unwrap_or("NOT FOUND |");
+            println!("| `{name}` | {} | {effect} | {found} | {tried} |", crates.join(", "));
         }
     }
     Ok(code)
 }
 
-/// The first seed that fails with the bug and holds without it.
-fn search(
+/// The report has a failure only if the seed fails with the bug and holds without it.
+fn try_seed(
     args: &Args,
-    first: &Job,
+    planted: &Job,
     bug: &str,
-    holds_without_bug: &mut BTreeMap<u64, bool>,
-) -> anyhow::Result<Option<(Job, Failure)>> {
-    for number in 0..args.seeds.unwrap_or(DEFAULT_SEEDS) {
-        let seed = first.seed.wrapping_add(number);
-        let mut planted = Job { seed, ..first.clone() };
-        planted.options.plant = Some(bug.to_owned());
-        let Some(failure) = planted.run(args)?.failure else {
-            eprintln!("{bug}: seed {seed} holds");
-            continue;
-        };
-        eprintln!("{bug}: seed {seed} fails: {}: {}", failure.check, failure.detail);
-        let mut unplanted = planted.clone();
-        unplanted.options.plant = None;
-        let holds = match holds_without_bug.get(&seed) {
-            Some(holds) => *holds,
-            None => unplanted.run(args)?.failure.is_none(),
-        };
-        holds_without_bug.insert(seed, holds);
-        if holds {
-            return Ok(Some((planted, failure)));
+    holds_without_bug: &Mutex<BTreeMap<u64, bool>>,
+) -> anyhow::Result<Report> {
+    let seed = planted.seed;
+    let mut report = Report { log: String::new(), ..planted.run(args)? };
+    let Some(failure) = &report.failure else {
+        eprintln!("{bug}: seed {seed} holds");
+        return Ok(report);
+    };
+    eprintln!("{bug}: seed {seed} fails: {}: {}", failure.check, failure.detail);
+    let known = lock(holds_without_bug).get(&seed).copied();
+    let holds = match known {
+        Some(holds) => holds,
+        None => {
+            let mut unplanted = planted.clone();
+            unplanted.options.plant = None;
+            unplanted.run(args)?.failure.is_none()
         }
+    };
+    lock(holds_without_bug).insert(seed, holds);
+    if !holds {
         eprintln!("{bug}: seed {seed} does not count, because it fails without the bug");
+        report.failure = None;
     }
-    Ok(None)
+    Ok(report)
 }

@@ -43,6 +43,9 @@ pub struct Job {
 pub struct Report {
     pub seed: u64,
     pub setup: String,
+    pub services: Vec<String>,
+    /// Whether each refusal needed a cause.
+    pub mild: bool,
     /// Covers the trace, every scheduling decision and every byte sent.
     pub hash: String,
     pub simulated_seconds: f64,
@@ -88,7 +91,7 @@ impl Job {
 
     /// Runs it in a child process. A child that hangs or dies fails the seed.
     pub fn run(&self, args: &Args) -> anyhow::Result<Report> {
-        let setup = self.plan()?.0.to_string();
+        let (setup, _) = self.plan()?;
         let dir = Scratch::new()?;
         let file = |name| dir.path().join(name);
         fs::write(file(JOB), serde_json::to_vec(self)?)?;
@@ -129,7 +132,13 @@ impl Job {
         if args.twice {
             report.capture = fs::read(file(CAPTURE)).unwrap_or_default();
         }
-        Ok(Report { seed: self.seed, setup, ..report })
+        Ok(Report {
+            seed: self.seed,
+            setup: setup.to_string(),
+            services: setup.mix.services.iter().map(|service| service.name.to_owned()).collect(),
+            mild: setup.has(Feature::Mild),
+            ..report
+        })
     }
 }
 

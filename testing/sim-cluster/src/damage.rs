@@ -27,7 +27,7 @@ pub fn any_replica(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Res
     flip_bits(site, node, if hits_journal { "journal" } else { &directory }, 1, lasts)
 }
 
-/// Does nothing while members change, or if another member has been damaged: two can lose the only copies of a write.
+/// Does nothing while members change, or if another member has been damaged or cloned: two can lose the only copies of a write.
 pub fn flip_bits(
     site: &mut Site,
     node: usize,
@@ -35,7 +35,9 @@ pub fn flip_bits(
     count: u32,
     lasts: Duration,
 ) -> anyhow::Result<()> {
-    if !site.is_free(Lane::Members) || *site.damaged.get_or_insert(node) != node {
+    let has_other_old_disk =
+        site.cloned.is_some_and(|cloned| cloned != node) && site.setup.lasting().is_none();
+    if !site.is_free(Lane::Members) || has_other_old_disk || *site.damaged.get_or_insert(node) != node {
         return Ok(());
     }
     let member = &site.cluster.nodes[node];
@@ -47,5 +49,12 @@ pub fn flip_bits(
 /// Parts of what doctor rightly still reports after a repair, or after the memory-only keyspace was emptied.
 pub fn findings(site: &Site) -> Vec<String> {
     let repaired = site.damaged.into_iter().flat_map(|node| doctor::repaired_damage(site.cluster.name(node)));
-    repaired.chain([format!("keyspace {MEMORY_ONLY_KEYSPACE} lost its data")]).collect()
+    let suspects = site.damaged.into_iter().chain(site.cloned);
+    let old = suspects.map(|node| {
+        format!(
+            "member {} has started on an old copy of its data directory, and has been repaired",
+            site.cluster.name(node)
+        )
+    });
+    repaired.chain(old).chain([format!("keyspace {MEMORY_ONLY_KEYSPACE} lost its data")]).collect()
 }

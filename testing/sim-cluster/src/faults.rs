@@ -12,9 +12,10 @@ use types::sync::lock;
 use types::{NodeId, Time};
 use workloads::applications::incidents::{self, Incident};
 
+use crate::mix::Feature;
 use crate::processes;
 use crate::site::{DiskTrouble, Site};
-use crate::{actions, damage, journal, outages};
+use crate::{actions, damage, journal, mild, outages};
 
 /// For this long before a crash at a sync, no sync completes, so that there are writes to lose.
 const SYNC_WINDOW: Duration = Duration::from_millis(300);
@@ -52,8 +53,10 @@ fn begin(site: &mut Site, timed: &Timed) -> anyhow::Result<()> {
     journal::record_fault(timed);
     let lasts = timed.lasts;
     let is_routine = matches!(&timed.fault, Fault::Operator { action, .. } if actions::find(action).is_some_and(|it| it.is_routine));
-    if !is_routine {
-        incidents::note(Incident::Disturbance, lasts);
+    // In other runs, mild troubles overlap, and can add up to an outage.
+    let is_mild = site.setup.has(Feature::Mild) && mild::is_mild(timed);
+    if !is_routine && !is_mild {
+        incidents::note(Incident::Disturbance(name_of(&timed.fault)), lasts);
     }
     match &timed.fault {
         Fault::Cut { shape } => disturb(site, shape, lasts, Disturbance::Cut),
@@ -66,6 +69,9 @@ fn begin(site: &mut Site, timed: &Timed) -> anyhow::Result<()> {
                 sim_env::reset_connections(site.machine(index(from)), site.machine(index(to)));
                 sim_env::reset_connections(site.machine(index(from)), processes::controller());
             }
+        }
+        Fault::Pause { who } if is_mild => {
+            resolve(site, *who).into_iter().try_for_each(|node| freeze(site, index(node), lasts))?
         }
         Fault::Crash { who, .. }
         | Fault::Disk { who, .. }
@@ -83,6 +89,14 @@ fn begin(site: &mut Site, timed: &Timed) -> anyhow::Result<()> {
         other => unreachable!("`{other}` is not supported"),
     }
     Ok(())
+}
+
+/// Its keyword in a schedule, or the operator's action.
+fn name_of(fault: &Fault) -> &'static str {
+    match fault {
+        Fault::Operator { action, .. } => action.clone().leak(),
+        _ => fault.to_string().leak().split(' ').next().unwrap_or_default(),
+    }
 }
 
 fn strike(site: &mut Site, node: usize, fault: &Fault, lasts: Duration) -> anyhow::Result<()> {
@@ -145,6 +159,10 @@ fn lose_power(site: &mut Site, node: usize, rot: u32, lasts: Duration) -> anyhow
 fn pause(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
     note_silence(site, node, lasts);
     incidents::note(Incident::Silence(node), lasts);
+    freeze(site, node, lasts)
+}
+
+fn freeze(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
     site.try_after(lasts, move |site| site.signal(node, Signal::CONT));
     site.signal(node, Signal::STOP)
 }

@@ -1,7 +1,7 @@
 //! The whole server under deterministic simulation: real members, clients and operator, with faults from a seed.
 //!
 //! ```text
-//!   search ──▶ child: one process for each seed
+//!   search ──▶ sweep ──▶ child: one process for each seed
 //!                └─ scenario: mix and setup ─▶ workloads ─▶ rounds of faults ─▶ heal ─▶ liveness ─▶ checkers ─▶ forks
 //!                     └─ site (machines, network, timers) ─▶ processes (`althing` on `sim-env`) ─▶ journal
 //! ```
@@ -19,6 +19,7 @@ mod client_tls;
 mod consul_nodes;
 mod damage;
 mod dialogues;
+mod disks;
 mod failing_requests;
 mod faults;
 mod first_start;
@@ -26,6 +27,7 @@ mod forks;
 mod initial_root;
 mod journal;
 mod lasting;
+mod mild;
 mod mirror;
 mod mix;
 mod narrow;
@@ -42,6 +44,7 @@ mod setup;
 mod site;
 mod sql;
 mod summary;
+mod sweep;
 mod system_quota;
 mod traces;
 mod watchdog;

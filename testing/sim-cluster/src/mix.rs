@@ -1,5 +1,7 @@
 //! The generator's first step: a seed draws a subset of all features and services, which then run together.
 //!
+//! Most seeds are small: they have one or two services, and seldom a costly phase. A campaign then tries many more schedules.
+//!
 //! Each choice has a random stream of its own, so a new row changes few seeds. A flag only pins a choice.
 //!
 //! # Source
@@ -12,14 +14,18 @@ use types::{Fingerprinter, Rng};
 
 use self::Feature::*;
 use crate::args::Options;
-use crate::lasting;
 use crate::services::{self, SERVICES, Service};
+use crate::{lasting, mild};
 
 /// Something that a run has or lacks, besides its services.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
     /// Its protocol tolerates Byzantine members, and serves only etcd's API.
     Bft,
+    /// It has few members and services, and little idle time.
+    Small,
+    /// It has only troubles that are no cause for a refusal.
+    Mild,
     Mirror,
     Attrition,
     Lasting,
@@ -28,6 +34,8 @@ pub enum Feature {
     Narrow,
     Archive,
     Restore,
+    /// In the end members move, and start on copies of their disks.
+    Disks,
     Authentication,
     Encryption,
     PeerTls,
@@ -38,29 +46,64 @@ pub enum Feature {
     Knobs,
 }
 
-/// Each with its name, and the percentage of seeds that draw it. It then stays out if it conflicts with an earlier choice.
-pub const FEATURES: [(Feature, &str, u64); 16] = [
-    (Mirror, "mirror", 12),
-    (Attrition, "attrition", 4),
-    (Lasting, "lasting", 18),
-    (Forks, "forks", 20),
-    (Bucket, "bucket", 8),
-    (Narrow, "narrow", 15),
-    (Archive, "archive", 35),
-    (Restore, "restore", 40),
-    (Authentication, "authentication", 30),
-    (Encryption, "encryption", 33),
-    (PeerTls, "peer-tls", 20),
-    (Zones, "zones", 33),
-    (InterruptedStart, "interrupted-start", 33),
-    (LinkRates, "link-rates", 50),
-    (Buggify, "buggify", 66),
-    (Knobs, "knobs", 85),
+/// A feature, its name, and the percentages of large and of small seeds that draw it. It then stays out if it conflicts with an earlier choice.
+type Row = (Feature, &'static str, [u64; 2]);
+
+/// These decide the other draws, and are drawn only if no option pins a feature or a service. So a command that aims at some
+/// workload keeps its long schedule.
+const SHAPES: &[Row] = &[(Small, "small", [98, 0]), (Mild, "mild", [0, 20])];
+
+/// Each adds a costly part to a run, and allows only some services.
+const PHASES: &[Row] = &[
+    (Mirror, "mirror", [12, 2]),
+    (Attrition, "attrition", [4, 1]),
+    (Lasting, "lasting", [18, 4]),
+    (Forks, "forks", [20, 7]),
+    (Bucket, "bucket", [8, 2]),
+    (Narrow, "narrow", [15, 1]),
+    (Archive, "archive", [35, 6]),
+    (Restore, "restore", [40, 6]),
+    (Disks, "disks", [40, 5]),
 ];
 
+/// These cost little.
+const SETTINGS: &[Row] = &[
+    (Authentication, "authentication", [30, 25]),
+    (Encryption, "encryption", [33, 33]),
+    (PeerTls, "peer-tls", [20, 20]),
+    (Zones, "zones", [33, 33]),
+    (InterruptedStart, "interrupted-start", [33, 15]),
+    (LinkRates, "link-rates", [50, 50]),
+    (Buggify, "buggify", [66, 66]),
+    (Knobs, "knobs", [85, 85]),
+];
+
+/// Every feature that an option can name, with that name.
+pub fn features() -> impl Iterator<Item = (Feature, &'static str)> {
+    [SHAPES, PHASES, SETTINGS].into_iter().flatten().map(|(feature, name, _)| (*feature, *name))
+}
+
 /// Features that one run cannot have together.
-const CONFLICTS: [(Feature, &[Feature]); 7] = [
+const CONFLICTS: [(Feature, &[Feature]); 9] = [
     (Bft, &[Mirror, Attrition, Lasting, Forks, Bucket, Narrow, Archive, Restore, Authentication]),
+    // These bring faults, or tiny limits, which are causes for refusals.
+    (
+        Mild,
+        &[
+            Bft,
+            Mirror,
+            Attrition,
+            Lasting,
+            Forks,
+            Bucket,
+            Narrow,
+            Archive,
+            Restore,
+            InterruptedStart,
+            Buggify,
+            Knobs,
+        ],
+    ),
     // The operator's commands follow the clients to whichever cluster is the primary, and the first fork is a forced promotion.
     (Mirror, &[Attrition, Lasting, Bucket, Narrow, Archive, Restore, LinkRates]),
     // These choose the number of members, and time how the cluster heals.
@@ -69,6 +112,8 @@ const CONFLICTS: [(Feature, &[Feature]); 7] = [
     // These choose the archive's destination. The bucket's commands have no key.
     (Forks, &[Bucket, Archive, Restore]),
     (Bucket, &[Archive, Restore, Encryption, Knobs]),
+    // It takes the members over for good, and copies of them would claim the archive.
+    (Disks, &[Mild, Mirror, Attrition, Lasting, Forks, Bucket, Narrow, Archive, Restore]),
     // A tiny window cannot fill a link.
     (Narrow, &[Knobs]),
 ];
@@ -85,35 +130,44 @@ impl Mix {
     /// The options pin choices that conflict.
     pub fn draw(seed: u64, options: &Options, is_bft: bool) -> anyhow::Result<Mix> {
         let mut mix = Mix { features: Vec::from_iter(is_bft.then_some(Bft)), ..Mix::default() };
-        let is_drawn = |name: &str, percent| {
-            !options.without.iter().any(|it| it == name) && rng_of(seed, name).below(100) < percent
-        };
-        for (feature, name, _) in FEATURES.iter().filter(|(_, name, _)| options.pins(name)) {
-            if !mix.add_feature(*feature) {
+        for (feature, name) in features().filter(|(_, name)| options.pins(name)) {
+            if !mix.add_feature(feature) {
                 bail!("{name} cannot run with {mix}");
             }
         }
         for service in services::all().filter(|it| options.pins(it.name)) {
-            if (service.needs_authentication && !mix.add_feature(Authentication)) || !mix.add_service(service)
-            {
+            if !mix.add_with_needs(service) {
                 bail!("{} cannot run with {mix}", service.name);
             }
         }
         for service in SERVICES.iter().filter(|_| options.all_services) {
             mix.add_service(service);
         }
-        for (feature, name, percent) in FEATURES {
-            let sets_members = matches!(feature, Attrition | Lasting) && options.members.is_some();
-            if !options.plain && !sets_members && is_drawn(name, percent) {
-                mix.add_feature(feature);
-            }
+        let is_unpinned =
+            options.draws_services() && mix.services.is_empty() && mix.features.iter().all(|it| *it == Bft);
+        if is_unpinned {
+            mix.draw_features(seed, options, SHAPES);
         }
+        mix.draw_features(seed, options, PHASES);
         let lasting = mix.has(Lasting).then(|| lasting::Lasting::of(seed));
-        let needed = lasting.map_or(&[][..], |fault| fault.services());
-        let draws_services =
-            options.draws_services() && lasting.is_none_or(|fault| fault.allows_other_services());
+        let is_small = mix.has(Small) || mix.has(Mild);
+        // Before the settings, which would keep some services out of most seeds. A lasting fault brings its own services.
+        if is_small && options.draws_services() && lasting.is_none() {
+            mix.draw_few_services(seed, options);
+        }
+        mix.draw_features(seed, options, SETTINGS);
+        let needed = match lasting {
+            Some(fault) => fault.services(),
+            None if mix.has(Mild) => &[mild::SERVICE],
+            None => &[],
+        };
+        let draws_many = !is_small
+            && options.draws_services()
+            && lasting.is_none_or(|fault| fault.allows_other_services());
         for service in services::all() {
-            if needed.contains(&service.name) || (draws_services && is_drawn(service.name, service.percent)) {
+            if needed.contains(&service.name)
+                || (draws_many && is_drawn(seed, options, service.name, service.percent))
+            {
                 mix.add_service(service);
             }
         }
@@ -125,6 +179,48 @@ impl Mix {
 
     pub fn has(&self, feature: Feature) -> bool {
         self.features.contains(&feature)
+    }
+
+    fn draw_features(&mut self, seed: u64, options: &Options, rows: &[Row]) {
+        for (feature, name, [large_percent, small_percent]) in rows {
+            let percent = if self.has(Small) { small_percent } else { large_percent };
+            let sets_members = matches!(feature, Attrition | Lasting) && options.members.is_some();
+            if !options.plain && !sets_members && is_drawn(seed, options, name, *percent) {
+                self.add_feature(*feature);
+            }
+        }
+    }
+
+    /// Adds one or two of the services that fit, by their weights.
+    fn draw_few_services(&mut self, seed: u64, options: &Options) {
+        let mut rng = rng_of(seed, "few services");
+        // A mild run has the waiting clients besides.
+        let count = if self.has(Mild) { 1 } else { rng.between(1, 2) };
+        let is_left_out = |feature| {
+            features().any(|(it, name)| it == feature && (options.plain || options.leaves_out(name)))
+        };
+        let mut tickets: Vec<_> = services::all()
+            .filter(|it| {
+                !options.leaves_out(it.name) && it.needs.is_none_or(|it| self.has(it) || !is_left_out(it))
+            })
+            .flat_map(|it| std::iter::repeat_n(it, it.weight as usize))
+            .collect();
+        while (self.services.len() as u64) < count
+            && let Some(&service) = rng.pick(&tickets)
+        {
+            tickets.retain(|it| it.name != service.name);
+            self.add_with_needs(service);
+        }
+    }
+
+    /// Adds a service and the feature that it needs, or neither. Returns whether the run has them now.
+    fn add_with_needs(&mut self, service: &'static Service) -> bool {
+        let mut next = self.clone();
+        let fits = service.needs.is_none_or(|feature| next.add_feature(feature)) && next.add_service(service);
+        if fits {
+            *self = next;
+        }
+        fits
     }
 
     /// Returns whether the run has it now.
@@ -146,7 +242,7 @@ impl Mix {
             return true;
         }
         let fits = self.features.iter().all(|feature| service.allows(*feature))
-            && (self.has(Authentication) || !service.needs_authentication)
+            && service.needs.is_none_or(|feature| self.has(feature))
             && self
                 .services
                 .iter()
@@ -158,12 +254,16 @@ impl Mix {
 
 impl std::fmt::Display for Mix {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let features = FEATURES.iter().filter(|(feature, ..)| self.has(*feature)).map(|(_, name, _)| *name);
+        let features = features().filter(|(feature, _)| self.has(*feature)).map(|(_, name)| name);
         let bft = self.has(Bft).then_some("BFT");
         let names: Vec<_> =
             bft.into_iter().chain(features).chain(self.services.iter().map(|it| it.name)).collect();
         f.write_str(&names.join(" "))
     }
+}
+
+fn is_drawn(seed: u64, options: &Options, name: &str, percent: u64) -> bool {
+    !options.leaves_out(name) && rng_of(seed, name).below(100) < percent
 }
 
 /// The random stream of the choice with this name.

@@ -13,6 +13,7 @@ use sim_kernel::schedule::Schedule;
 use types::Time;
 use workloads::applications::incidents::{self, Incident};
 use workloads::ladder::Ladder;
+use workloads::mild::refusals;
 use workloads::services::{await_progress, start_bulk_deletes, start_probes};
 use workloads::{Running, digests, net};
 
@@ -25,8 +26,8 @@ use crate::services::CLIENT_TLS;
 use crate::setup::{KEY_FILE, Setup};
 use crate::site::Site;
 use crate::{
-    archive, attrition, bucket, client_tls, damage, faults, first_start, forks, initial_root, journal,
-    lasting, mirror, narrow,
+    archive, attrition, bucket, client_tls, damage, disks, faults, first_start, forks, initial_root, journal,
+    lasting, mild, mirror, narrow,
 };
 
 /// A member is cut off after 3 s and stalled after 5 s, and then needs a few rounds of checks to act.
@@ -71,14 +72,22 @@ fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>
         check("archive", setup.has(Feature::Archive).then(|| archive::start(site, &schedule)).transpose())?;
 
     faults_began.get_or_init(sim_env::now);
+    let is_mild = setup.has(Feature::Mild);
+    if is_mild {
+        refusals::watch();
+    }
     let mut pair = None;
     match setup.has(Feature::Mirror) {
         true => pair = Some(check("switchover", mirror::run(site, schedule))?),
         false => check("harness", inject(site, schedule))?,
     }
     heal(site)?;
+    if is_mild {
+        check("a refusal has a cause", refusals::check())?;
+        check("nothing is declared a copy", mild::check_nothing_is_declared(site))?;
+    }
     if setup.has(Feature::Attrition) || setup.has(Feature::Lasting) {
-        incidents::note(Incident::Disturbance, FOR_GOOD);
+        incidents::note(Incident::Disturbance("a fault that does not end"), FOR_GOOD);
         match setup.lasting() {
             Some(fault) => check("lasting fault", lasting::run(site, &mut loads, fault))?,
             None => check("healing", attrition::run(site, &mut loads))?,
@@ -94,6 +103,7 @@ fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>
         journal::note(None, "checked", format!("{name}: {}", check(name, load.finish())?));
     }
     check_healthy_cluster(site)?;
+    check("no disk is old", disks::check_none_was_old(site))?;
     if let Some(ladder) = ladder {
         check("archive", archive::check(site, ladder))?;
     }
@@ -103,6 +113,9 @@ fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>
 
     if let Some(pair) = &pair {
         check("the mirror is equal", mirror::compare(&pair.mirror.admin()))?;
+    }
+    if setup.has(Feature::Disks) {
+        return check("a member is its disk", disks::run(site));
     }
     forks::run(site, pair.map(|pair| pair.mirror))
 }
@@ -167,8 +180,8 @@ fn start(site: &mut Site) -> anyhow::Result<Vec<Running>> {
     }
     let loads = site.setup.mix.services.iter().map(|service| (service.start)(service.name, &site.cluster));
     let mut loads = loads.collect::<anyhow::Result<Vec<_>>>()?;
-    // Probes stay with one member, and judge it by its own cluster's faults.
-    if !site.setup.has(Feature::Mirror) {
+    // Probes stay with one member, and judge it by its own cluster's faults. Some provoke refusals.
+    if !site.setup.has(Feature::Mirror) && !site.setup.has(Feature::Mild) {
         loads.extend(start_probes(&site.cluster, DETECTION_LIMIT));
     }
     if site.setup.has_service("etcd") {

@@ -14,7 +14,7 @@ use types::{NodeId, Rng, Time};
 use crate::actions::ACTIONS;
 use crate::mix::{Feature, rng_of};
 use crate::setup::{ELECTION_TIMEOUT, Setup, pick};
-use crate::{faults, mirror};
+use crate::{faults, mild, mirror};
 
 /// No fault of a round begins later, and clients run at least this long.
 pub const ROUND: Duration = Duration::from_secs(7);
@@ -26,22 +26,65 @@ const LENGTH_MAX: Duration = Duration::from_secs(600);
 const FILE_BYTES_MAX: u64 = 1 << 20;
 const DRIFT_PPM: u64 = 500;
 
+/// How much happens in a run.
+struct Density {
+    /// One run in this many begins with an ordinary day.
+    ordinary_day_odds: u64,
+    /// The least and the most of each.
+    rounds: (u64, u64),
+    calm_ms: (u64, u64),
+    /// The mean time between the faults of a round.
+    gap_ms: (u64, u64),
+    /// How long each of those lasts at most.
+    fault_max: Duration,
+    /// One round in this many has a long fault.
+    long_fault_odds: u64,
+}
+
+impl Density {
+    /// An idle second costs about as much CPU time as one with a fault, so a small seed has few.
+    fn of(setup: &Setup) -> Density {
+        match setup.has(Feature::Small) {
+            true => Density {
+                ordinary_day_odds: 5,
+                rounds: (2, 2),
+                calm_ms: (300, 1_500),
+                gap_ms: (150, 600),
+                fault_max: Duration::from_secs(3),
+                long_fault_odds: 6,
+            },
+            false => Density {
+                ordinary_day_odds: 2,
+                rounds: (2, 3),
+                calm_ms: (500, 3_000),
+                gap_ms: (400, 2_000),
+                fault_max: Duration::MAX,
+                long_fault_odds: 3,
+            },
+        }
+    }
+}
+
 /// Several rounds, with a short calm after each. Every round draws its own kinds of faults.
 ///
 /// Many runs begin with an ordinary day, on which only the operator acts. Nothing may be lost then, not even a reply.
 pub fn draw(setup: &Setup) -> Schedule {
+    if setup.has(Feature::Mild) {
+        return mild::schedule(setup);
+    }
+    let Density { ordinary_day_odds, rounds, calm_ms, .. } = Density::of(setup);
     let mut rng = rng_of(setup.seed, "schedule");
     let mut schedule = machine_faults(setup, &mut rng);
     schedule.faults.clear();
-    if rng.below(2) == 0 {
+    if rng.below(ordinary_day_odds) == 0 {
         schedule.faults = operator_steps(setup, &mut rng, true);
     }
     // A lasting fault or attrition is a long round of its own.
     let is_long = setup.has(Feature::Lasting) || setup.has(Feature::Attrition);
-    for _ in 0..if is_long { 1 } else { rng.between(2, 3) } {
+    for _ in 0..if is_long { 1 } else { rng.between(rounds.0, rounds.1) } {
         let start = match schedule.faults.is_empty() {
             true => Duration::ZERO,
-            false => schedule.end().since(Time(0)) + millis_between(&mut rng, 500, 3_000),
+            false => schedule.end().since(Time(0)) + millis_between(&mut rng, calm_ms.0, calm_ms.1),
         };
         let faults = round(setup, &mut rng).into_iter();
         schedule.faults.extend(faults.map(|timed| Timed { at: timed.at + start, ..timed }));
@@ -53,7 +96,7 @@ pub fn draw(setup: &Setup) -> Schedule {
 fn round(setup: &Setup, rng: &mut Rng) -> Vec<Timed> {
     let mut faults = machine_faults(setup, rng).faults;
     faults.extend(operator_steps(setup, rng, false));
-    if rng.below(3) == 0 {
+    if rng.below(Density::of(setup).long_fault_odds) == 0 {
         let long = long_fault(rng, setup.members as u64);
         // Restarts and resets end the connections that a long fault is meant to wear out.
         if rng.below(2) == 0 || long.lasts > Duration::from_millis(LONG_FAULTS_MS[0].1) {
@@ -68,8 +111,10 @@ fn round(setup: &Setup, rng: &mut Rng) -> Vec<Timed> {
 pub fn machine_faults(setup: &Setup, rng: &mut Rng) -> Schedule {
     let seed = rng.next_u64();
     let drawn = FaultProfile::draw(rng, ELECTION_TIMEOUT, seed);
+    let Density { gap_ms, fault_max, .. } = Density::of(setup);
     let profile = FaultProfile {
-        gap: millis_between(rng, 400, 2_000),
+        gap: millis_between(rng, gap_ms.0, gap_ms.1),
+        fault_max: drawn.fault_max.min(fault_max),
         disk_faults: vec![DiskFault::Error, DiskFault::Full],
         disk_acts: vec![Act::Write, Act::Sync],
         // Each of these is a long series.

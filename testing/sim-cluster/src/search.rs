@@ -2,13 +2,9 @@
 
 use std::path::Path;
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc;
-use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use report::escape::shell_word;
-use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use serde_json::json;
 use sim_kernel::Violation;
 use sim_kernel::shrink::{self, Case};
@@ -16,6 +12,7 @@ use sim_kernel::shrink::{self, Case};
 use crate::args::Args;
 use crate::child::{Failure, Job, Report};
 use crate::summary::Summary;
+use crate::sweep::sweep;
 use crate::{bugbank, schedule};
 
 const DEFAULT_SEEDS: u64 = 10;
@@ -39,56 +36,15 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
     if let Some(file) = &args.shrink {
         first.schedule = Some(minimize(args, &first, file)?);
     }
-    let summary = Summary::of(&sweep(args, &first)?);
+    let count =
+        args.seed.map(|_| 1).or(args.seeds).or(args.minutes.map(|_| u64::MAX)).unwrap_or(DEFAULT_SEEDS);
+    let run = |job: &Job| run_seed(args, job).inspect(|report| print_seed(args, report));
+    let summary = Summary::of(&sweep(args, &first, count, &run)?);
     match args.json {
         true => println!("{}", json!(summary)),
         false => summary.print(args.twice),
     }
     Ok(if summary.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-}
-
-fn sweep(args: &Args, first: &Job) -> anyhow::Result<Vec<Report>> {
-    let count =
-        args.seed.map(|_| 1).or(args.seeds).or(args.minutes.map(|_| u64::MAX)).unwrap_or(DEFAULT_SEEDS);
-    let deadline = args.minutes.map(|minutes| Instant::now() + Duration::from_secs(60 * minutes));
-    let (started, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
-    let next = || {
-        let number = started.fetch_add(1, Ordering::Relaxed);
-        let seed = first.seed.wrapping_add(number);
-        let has_time = deadline.is_none_or(|deadline| Instant::now() < deadline);
-        (number < count && has_time && !is_over.load(Ordering::Relaxed))
-            .then(|| Job { seed, ..first.clone() })
-    };
-    let work = |results: mpsc::Sender<_>| {
-        while let Some(job) = next() {
-            let result = run_seed(args, &job);
-            let goes_on = result.as_ref().is_ok_and(|report| args.keep_going || report.failure.is_none());
-            if results.send(result).is_err() || !goes_on {
-                is_over.store(true, Ordering::Relaxed);
-            }
-        }
-    };
-    let jobs = args.jobs.map_or_else(std::thread::available_parallelism, Ok)?.get();
-    std::thread::scope(|scope| {
-        let (sender, results) = mpsc::channel();
-        for (worker, sender) in std::iter::repeat_n(sender, jobs).enumerate() {
-            scope.spawn(move || {
-                if jobs > 1 && count > 1 {
-                    // It only costs speed if this fails.
-                    pin(worker).ok();
-                }
-                work(sender);
-            });
-        }
-        results.into_iter().map(|result| result.inspect(|report| print_seed(args, report))).collect()
-    })
-}
-
-/// A simulation stays on the CPU on which it starts, so each worker gives its children another one.
-fn pin(worker: usize) -> rustix::io::Result<()> {
-    let (allowed, mut chosen) = (sched_getaffinity(None)?, CpuSet::new());
-    chosen.set((0..CpuSet::MAX_CPU).filter(|cpu| allowed.is_set(*cpu)).cycle().nth(worker).unwrap_or(0));
-    sched_setaffinity(None, &chosen)
 }
 
 fn run_seed(args: &Args, job: &Job) -> anyhow::Result<Report> {
@@ -160,10 +116,12 @@ fn print_seed(args: &Args, report: &Report) {
     }
     let Report { seed, hash, setup, simulated_seconds, cpu_seconds, .. } = report;
     let verdict = if replay.is_some() { "FAILS" } else { "holds" };
-    println!(
+    let mut text = format!(
         "seed {seed} {verdict}: {simulated_seconds:.0} s simulated in {cpu_seconds:.1} s of CPU, hash {hash}; {setup}"
     );
     if let (Some(Failure { check, detail }), Some(replay)) = (&report.failure, replay) {
-        println!("  {check}: {}\n  replay: {replay}", detail.trim_end().replace('\n', "\n    "));
+        text += &format!("\n  {check}: {}\n  replay: {replay}", detail.trim_end().replace('\n', "\n    "));
     }
+    // At once, since other workers print too.
+    println!("{text}");
 }

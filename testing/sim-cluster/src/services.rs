@@ -13,6 +13,7 @@ use workloads::lifecycle::Lifecycle;
 use workloads::limited_users::LimitedUsers;
 use workloads::locks::Locks;
 use workloads::memcached::Items;
+use workloads::mild::WaitingClients;
 use workloads::outbox::Outbox;
 use workloads::redis::{AclUsers, Cache, Fallback, Followers, MemoryOnly, RedisKeys, Scripts, Structures};
 use workloads::registry::{Instances, NodeNames, Routes};
@@ -33,7 +34,7 @@ use crate::site::Site;
 use crate::sql::Application;
 use crate::sql::hangs::{self, Payouts};
 use crate::system_quota::SystemQuota;
-use crate::{consul_nodes, outages, races, round_trips};
+use crate::{consul_nodes, mild, outages, races, round_trips};
 
 /// The service whose keyspace has no files.
 pub const MEMORY_ONLY: &str = "memory-only";
@@ -45,6 +46,17 @@ pub const CACHE: &str = "evicting-cache";
 pub const NODE_NAMES: &str = "node-names";
 const SYSTEM_QUOTA: &str = "system-quota";
 
+const WEIGHT_MAX: u64 = 16;
+/// Races are costly, and keep the knobs out of their seed.
+const RACE_WEIGHT: u64 = 5;
+
+/// Without a fault, the clients of these get no errors, except at their own time limits. The databases of `sql` have faults of their own.
+#[rustfmt::skip]
+const NEVER_REFUSED: &[&str] = &[
+    "etcd", "placed-etcd", "redis", "placed-redis", "sharded-redis", "memcached", "zookeeper", "eventual", "locks", "transactions", "outbox",
+    "sagas", "registry", "gateway", "jobs", "placed-jobs", "consul-locks", "memcached-tickets", "zookeeper-tickets", mild::SERVICE,
+];
+
 const REDIS: Option<&str> = Some("--model redis");
 const PLACED_REDIS: Option<&str> = Some("--model redis --replicas 3");
 const PLACED_ETCD: Option<&str> = Some("--replicas 3");
@@ -54,13 +66,16 @@ pub struct Service {
     pub name: &'static str,
     /// The percentage of seeds that draw it.
     pub percent: u64,
+    /// How often a small seed chooses it, relative to the others.
+    pub weight: u64,
     /// Its `--listen` port; empty if the client port is enough.
     pub port: &'static str,
     /// The options of `keyspace create` for that port's keyspace, unless the members create it.
     pub create: Option<&'static str>,
     /// Whether it has rows in the keyspace `system`.
     pub uses_system: bool,
-    pub needs_authentication: bool,
+    /// The feature that it cannot run without.
+    pub needs: Option<Feature>,
     /// The features that it cannot run with.
     pub excludes: &'static [Feature],
     pub start: fn(&'static str, &Cluster) -> anyhow::Result<Running>,
@@ -121,8 +136,8 @@ const APPLICATIONS: &[Service] = &[
 #[rustfmt::skip]
 const EXTRAS: &[Service] = &[
     service!("settings", 25, |cluster| Settings::new(cluster, rand::random())).on(TUNED, REDIS),
-    service!("limited-users", 60, |cluster| LimitedUsers::new(cluster)?).with_authentication(),
-    service!("acl-users", 30, AclUsers { keyspace: "guarded", login: ROOT }).on("guarded", REDIS).with_authentication(),
+    service!("limited-users", 60, |cluster| LimitedUsers::new(cluster)?).needing(Feature::Authentication),
+    service!("acl-users", 30, AclUsers { keyspace: "guarded", login: ROOT }).on("guarded", REDIS).needing(Feature::Authentication),
     service!(CLIENT_TLS, 20, |cluster| Handshakes::new(cluster)?).on(client_tls::KEYSPACE, REDIS),
     service!(CACHE, 6, Cache("lru")).on("lru", REDIS),
     service!("redis-followers", 8, Followers("followed")).on("followed", REDIS),
@@ -144,6 +159,8 @@ const EXTRAS: &[Service] = &[
     service!(NODE_NAMES, 8, |cluster| Inserts(NodeNames(cluster.addresses("default")))).in_system(),
     service!("memcached-tickets", 12, Tickets(Items)).on("memcached", None),
     service!("zookeeper-tickets", 12, Tickets(Znodes("zookeeper"))).on("zookeeper", None),
+    service!(mild::SERVICE, 0, |cluster| WaitingClients { keyspace: mild::KEYSPACE, has_memcached: cluster.port_names().any(|it| it == "memcached") })
+        .on(mild::KEYSPACE, REDIS).needing(Feature::Mild),
 ];
 
 /// Each stages its races after an ordinary workload. Few seeds allow them.
@@ -174,10 +191,12 @@ impl Service {
         Service {
             name,
             percent,
+            // A higher percentage only makes up for the seeds that do not allow the service.
+            weight: if percent < WEIGHT_MAX { percent } else { WEIGHT_MAX },
             port: "",
             create: None,
             uses_system: false,
-            needs_authentication: false,
+            needs: None,
             excludes: &[],
             start,
             afterwards: None,
@@ -196,8 +215,8 @@ impl Service {
         Service { excludes, ..self }
     }
 
-    const fn with_authentication(self) -> Service {
-        Service { needs_authentication: true, ..self }
+    const fn needing(self, feature: Feature) -> Service {
+        Service { needs: Some(feature), ..self }
     }
 
     const fn afterwards(self, check: fn(&mut Site) -> anyhow::Result<String>) -> Service {
@@ -205,7 +224,7 @@ impl Service {
     }
 
     const fn racing(self, check: fn(&mut Site) -> anyhow::Result<String>) -> Service {
-        self.afterwards(check).excluding(races::EXCLUDED)
+        Service { weight: RACE_WEIGHT, ..self.afterwards(check).excluding(races::EXCLUDED) }
     }
 
     /// Whether it has a placed or eventual keyspace, which needs three members.
@@ -222,6 +241,7 @@ impl Service {
             Feature::Mirror | Feature::Lasting | Feature::Attrition => is_plain,
             // What goes on after the fork may be a single member.
             Feature::Forks => is_plain && !self.needs_three_members(),
+            Feature::Mild => NEVER_REFUSED.contains(&self.name),
             _ => true,
         };
         fits && !self.excludes.contains(&feature)

@@ -76,10 +76,15 @@ impl Setup {
             () if mix.has(Feature::Lasting) => Some(Lasting::of(seed).members(seed)),
             () => None,
         };
-        let members = options.members.or(needed).unwrap_or(pick(&mut rng, &[3, 3, 3, 3, 4, 5]));
+        // Only a fourth member lets the operator remove one that has placed replicas.
+        let usual: &[usize] =
+            if mix.has(Feature::Small) { &[3, 3, 3, 3, 3, 3, 3, 4] } else { &[3, 3, 3, 3, 4, 5] };
+        let members = options.members.or(needed).unwrap_or(pick(&mut rng, usual));
         ensure!(needed.is_none_or(|needed| needed == members), "{mix} cannot run with {members} members");
         // The first is shorter than the long faults, and the second is the default.
-        let heals_soon = mix.has(Feature::Attrition) || mix.has(Feature::Lasting) || seed.is_multiple_of(2);
+        let heals_soon = mix.has(Feature::Attrition)
+            || mix.has(Feature::Lasting)
+            || (seed.is_multiple_of(2) && !mix.has(Feature::Mild));
         let mut setup = Setup {
             seed,
             forks: forks::Plan::draw(seed, &mix),
@@ -141,6 +146,8 @@ impl Setup {
                     self.protocol.capabilities().extras.contains(&consensus::Extra::Quiescence)
                 }
                 "memory-limit" => !self.has_service(CACHE) && !self.has(Feature::Lasting),
+                // A member that has missed the log installs a checkpoint, and must then send its blocked clients away.
+                "snapshot-count" | "snapshot-catchup-entries" => !self.has(Feature::Mild),
                 "disk-reserve" => !self.has(Feature::Lasting),
                 "trace-memory" if self.has_service(crate::traces::SERVICE) => false,
                 // That dialogue reads traces.

@@ -48,6 +48,8 @@ pub struct Site {
     pub rng: Rng,
     /// The member whose files have been damaged.
     pub damaged: Option<usize>,
+    /// The member whose clone has run. If that took its place, its own disk is old.
+    pub cloned: Option<usize>,
     /// Whether a member is to go on losing power.
     pub is_flapping: bool,
     states: Vec<State>,
@@ -157,6 +159,7 @@ impl Site {
             rng: random::rng(setup.seed, Purpose::Operator, [0; 3]),
 
             damaged: None,
+            cloned: None,
             is_flapping: false,
             timers: BTreeMap::new(),
             last_key: 0,
@@ -247,7 +250,7 @@ impl Site {
         let is_alone = (0..self.setup.members).all(|other| !self.is_restarting(other));
         match is_alone {
             true => incidents::note(Incident::PlannedStop, STOP_TIME),
-            false => incidents::note(Incident::Disturbance, lasts),
+            false => incidents::note(Incident::Disturbance("a stop while another member is down"), lasts),
         }
         self.keep_down(node, lasts);
         self.states[node].is_stopping = true;
@@ -330,7 +333,7 @@ impl Site {
             timer.remove()(self)?;
         }
         if !self.is_free(Lane::Members) {
-            incidents::note(Incident::Disturbance, TICK);
+            incidents::note(Incident::Disturbance("a change of members"), TICK);
         }
         if self.states.iter().any(|state| state.clock_offset_ms != 0) {
             incidents::note(Incident::WrongClock, TICK);

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use crate::child::Report;
+use crate::services;
 
 #[derive(Default, Serialize)]
 pub struct Summary {
@@ -13,6 +14,8 @@ pub struct Summary {
     simulated_seconds: f64,
     cpu_seconds: f64,
     faults: usize,
+    /// For each service that seeds draw or have run, the seeds with it that held.
+    services: BTreeMap<String, u64>,
     marks: usize,
     missed_marks: BTreeSet<String>,
     /// How often each was granted.
@@ -24,7 +27,12 @@ impl Summary {
         let missed_marks: BTreeSet<_> = sim_hooks::simulated::marks().map(|(name, _)| name).collect();
         let mut summary =
             Summary { seeds: reports.len(), marks: missed_marks.len(), missed_marks, ..Summary::default() };
+        summary.services =
+            services::all().filter(|it| it.percent > 0).map(|it| (it.name.to_owned(), 0)).collect();
         for report in reports {
+            for service in &report.services {
+                *summary.services.entry(service.clone()).or_default() += u64::from(report.failure.is_none());
+            }
             summary.failed.extend(report.failure.as_ref().map(|_| report.seed));
             summary.simulated_seconds += report.simulated_seconds;
             summary.cpu_seconds += report.cpu_seconds;
@@ -37,10 +45,14 @@ impl Summary {
         summary
     }
 
-    /// A single seed misses most marks, so only several list them.
+    /// A single seed misses most marks and services, so only several list them.
     pub fn print(&self, ran_twice: bool) {
         for mark in self.missed_marks.iter().filter(|_| self.seeds > 1) {
             println!("not reached: {mark}");
+        }
+        if self.seeds > 1 {
+            let counts = Vec::from_iter(self.services.iter().map(|(name, count)| format!("{name} {count}")));
+            println!("seeds that held, by service: {}", counts.join(", "));
         }
         for (reason, count) in &self.excuses {
             println!("excused {count} times: {reason}");

@@ -27,7 +27,7 @@ impl Watchdog<'_> {
     /// Fails, and kills the process, unless it exits successfully within the limits. `on_slow` is told how long it has been running.
     pub fn wait(&self, mut child: Process, mut on_slow: impl FnMut(Duration)) -> anyhow::Result<()> {
         let (started, mut slow_at) = (Instant::now(), self.slow_interval);
-        let (mut size, mut cpu_at_growth) = (0, Duration::ZERO);
+        let (mut size, mut cpu_at_growth, mut measure_at) = (0, Duration::ZERO, Duration::ZERO);
         loop {
             if let Some(status) = child.exit_status()? {
                 ensure!(status.success(), "its process ended with {status}");
@@ -35,7 +35,11 @@ impl Watchdog<'_> {
             }
             ensure!(started.elapsed() < self.timeout, "it still ran after {:?} of real time", self.timeout);
             // The clock is gone if the process has just exited.
-            if let Some(cpu) = cpu_time(&child) {
+            if started.elapsed() >= measure_at
+                && let Some(cpu) = cpu_time(&child)
+            {
+                // Linux adds up the times of all threads for each reading, so it is not taken at every poll.
+                measure_at = started.elapsed() + self.spin_limit / 10;
                 let latest_size = fs::metadata(self.progress_file).map_or(0, |file| file.len());
                 if latest_size > size {
                     (size, cpu_at_growth) = (latest_size, cpu);

@@ -97,6 +97,34 @@ fn a_memory_only_keyspace_is_emptied_when_one_host_restarts_and_another_stays_cu
     assert!(output.contains("emptied 1 times"), "{output}");
 }
 
+/// Each change of a user used to restart the hand-over of the leaving member's keys, which takes seconds.
+#[test]
+fn a_member_leaves_an_eventual_keyspace_while_users_keep_changing() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("faults"), "at 1s for 1s operator n1 do=grow").unwrap();
+    let (code, output) =
+        run(dir.path(), &format!("--seed 1 --service eventual --service acl-users {SCRIPTED}"));
+    assert_eq!(code, Some(0), "{output}");
+}
+
+#[test]
+fn waiting_clients_are_served_beside_slow_and_impatient_neighbours_and_through_a_pause() {
+    let dir = tempfile::tempdir().unwrap();
+    let faults = [
+        "at 0s for 3s operator n1 do=slow-command",
+        "at 0s for 3s operator n1 do=give-up",
+        "at 4s for 2s operator n2 do=long-scripts",
+        "at 7s for 1500ms pause n3",
+    ];
+    fs::write(dir.path().join("faults"), faults.join("\n")).unwrap();
+    let (code, output) =
+        run(dir.path(), &format!("--seed 1 --with mild --service memcached {SCRIPTED} --json"));
+    assert_eq!(code, Some(0), "{output}");
+    for part in [r#""mild":true"#, r#""excuses":{}"#, r#""memcached":1"#] {
+        assert!(output.contains(part), "{output}");
+    }
+}
+
 /// The page's table is the budget. A job that gets shorter changes it too, so that the gain is kept.
 #[test]
 fn jobs_take_the_round_trips_that_are_published() {
@@ -156,6 +184,7 @@ fn a_run_that_cannot_happen_is_refused() {
         ("--schedule faults", "cannot happen"),
         ("--protocol pbft --service redis", "redis cannot run with BFT"),
         ("--mirror --lasting", "lasting cannot run with mirror"),
+        ("--with mild --with knobs", "knobs cannot run with mild"),
         ("--without nothing", "no feature, service or knob"),
     ] {
         let (code, output) = run(dir.path(), line);

@@ -6,14 +6,14 @@ use std::sync::Mutex;
 
 use types::sync::lock;
 
-static GRANTED: Mutex<BTreeMap<&'static str, u64>> = Mutex::new(BTreeMap::new());
+static GRANTED: Mutex<BTreeMap<String, u64>> = Mutex::new(BTreeMap::new());
 
-/// Counts one excuse.
-pub fn grant(reason: &'static str) {
-    *lock(&GRANTED).entry(reason).or_default() += 1;
+/// Counts one excuse: `what` was let pass because of `fault`.
+pub fn grant(what: &str, fault: &str) {
+    *lock(&GRANTED).entry(format!("{what} ({fault})")).or_default() += 1;
 }
 
 /// How often this process has granted each.
 pub fn granted() -> BTreeMap<String, u64> {
-    lock(&GRANTED).iter().map(|(reason, count)| ((*reason).to_owned(), *count)).collect()
+    lock(&GRANTED).clone()
 }

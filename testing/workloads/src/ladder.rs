@@ -227,11 +227,11 @@ fn copy(
         .run(&format!("snapshot restore {destination} --at {time} --keyspace {keyspace} --as {name}"))
     {
         Err(error) if format!("{error:#}").contains("is partial") => {
-            excuses::grant("a restore is refused in a gap of the archive");
+            excuses::grant("a restore is refused", "a gap in the archive");
             None
         }
         Err(error) if format!("{error:#}").contains("clock was set back") => {
-            excuses::grant("a restore is refused for a time that a clock has shown twice");
+            excuses::grant("a restore is refused", "a clock was set back");
             return Ok(None);
         }
         outcome => Some(outcome?),

@@ -35,6 +35,7 @@ pub mod local_reads;
 pub mod lock_times;
 pub mod locks;
 pub mod memcached;
+pub mod mild;
 pub mod net;
 pub mod outbox;
 pub mod pace;

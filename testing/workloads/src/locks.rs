@@ -5,9 +5,10 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use serde_json::json;
+use serde_json::{Value, json};
 use types::sync::lock;
 
+use crate::mild::refusals::OwnTimeout;
 use crate::{Target, Workload, kv, net};
 
 const CLIENTS: usize = 2;
@@ -73,7 +74,10 @@ impl Workload for Locks {
 
 fn increment(member: SocketAddr, history: &Mutex<History>) -> anyhow::Result<()> {
     let acquire = json!({ "name": "counter-lock", "ttl_seconds": TTL_SECONDS, "timeout_ms": WAIT_MS });
-    let grant = net::json(member, "POST /althing/v1/locks/acquire", &acquire)?;
+    let answer = net::request(member, "POST /althing/v1/locks/acquire", &acquire.to_string())?;
+    ensure!(answer.status != 409 || !answer.body.contains("timed_out"), OwnTimeout);
+    ensure!(answer.status == 200, "the lock is not granted: {} {}", answer.status, answer.body);
+    let grant: Value = serde_json::from_str(&answer.body)?;
     let (fence, key) =
         grant["fence"].as_u64().zip(grant["key"].as_str()).context("a grant without a fence")?;
     let value = read(member)? + 1;

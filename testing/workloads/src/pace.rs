@@ -8,7 +8,7 @@ use types::Rng;
 use types::sync::lock;
 
 /// For a client that has drawn no habits.
-pub(crate) const OPERATIONS_PER_CONNECTION: u64 = 2;
+const OPERATIONS_PER_CONNECTION: u64 = 2;
 
 static FACTOR: AtomicU32 = AtomicU32::new(1);
 static DRAWS: Mutex<Option<Rng>> = Mutex::new(None);
@@ -21,6 +21,7 @@ pub(crate) struct Habits {
     pauses_per_connection: u64,
     /// A balancer chooses its member, and may choose the one that has just failed.
     is_behind_one_address: bool,
+    is_drawn: bool,
 }
 
 /// Multiplies the pauses of this process's later workloads. It is for tests with more members than the machine can keep up with.
@@ -48,6 +49,7 @@ impl Habits {
             burst_max: choose(&[0, 0, 4, 16]),
             pauses_per_connection: choose(&[OPERATIONS_PER_CONNECTION, 1, 4, 8]),
             is_behind_one_address: choose(&[0, 0, 1]) == 1,
+            is_drawn: seed.is_some(),
             rng,
         }
     }
@@ -62,6 +64,12 @@ impl Habits {
             }
         }
         pauses
+    }
+
+    /// How many operations it makes on a connection while somebody waits for progress through every member. A simulation pays for each
+    /// second of that wait.
+    pub(crate) fn operations_while_awaited(&self) -> u64 {
+        if self.is_drawn { 1 } else { OPERATIONS_PER_CONNECTION }
     }
 
     /// The member of the next connection, if a balancer chooses it.

@@ -24,7 +24,7 @@ pub struct Violation;
 impl Running {
     /// Starts a workload on the addresses of the initial members.
     pub fn start<W: Workload>(name: &'static str, workload: W, cluster: &Cluster) -> Running {
-        let target = Arc::new(Target::of(cluster));
+        let target = Arc::new(Target::of(name, cluster));
         let shared = target.clone();
         let thread = std::thread::spawn(move || W::check(&workload.run(&shared)?).context(Violation));
         Running { name, target, thread: Some(thread) }

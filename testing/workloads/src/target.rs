@@ -11,10 +11,12 @@ use cluster::Cluster;
 use cluster::wait::eventually;
 use types::sync::lock;
 
-use crate::pace::{self, Habits, OPERATIONS_PER_CONNECTION};
+use crate::mild::refusals;
+use crate::pace::{self, Habits};
 
 /// The members' addresses, the signal to finish, and the clients' progress.
 pub struct Target {
+    workload: &'static str,
     addresses: BTreeMap<String, Vec<SocketAddr>>,
     is_finishing: AtomicBool,
     /// Whether somebody waits for progress through every member. Clients then drop the habits that keep them from some.
@@ -31,11 +33,12 @@ pub(crate) struct Progress {
 }
 
 impl Target {
-    pub(crate) fn of(cluster: &Cluster) -> Target {
+    pub(crate) fn of(workload: &'static str, cluster: &Cluster) -> Target {
         let of_port =
             |name: &str| (name.to_owned(), cluster.addresses(name)[..cluster.initial_count()].to_vec());
         let addresses = cluster.port_names().map(of_port).collect();
         Target {
+            workload,
             addresses,
             is_finishing: AtomicBool::new(false),
             is_awaited: AtomicBool::new(false),
@@ -84,8 +87,8 @@ impl Target {
                 }
                 let outcome = connection.take().map_or_else(|| connect(addresses[member]), Ok);
                 let outcome = outcome.and_then(|opened| operate(connection.insert(opened)));
-                self.record(client, member, &outcome);
-                if outcome.is_err() || (count >= OPERATIONS_PER_CONNECTION && is_awaited()) {
+                self.record_operation(client, member, &outcome);
+                if outcome.is_err() || (count >= habits.operations_while_awaited() && is_awaited()) {
                     break;
                 }
             }
@@ -108,7 +111,7 @@ impl Target {
             for (member, state) in states.iter_mut().enumerate() {
                 scope.spawn(move || {
                     while !self.is_finishing() {
-                        self.record(client, member, &operate(addresses[member], state));
+                        self.record_operation(client, member, &operate(addresses[member], state));
                         std::thread::sleep(pause);
                     }
                 });
@@ -148,6 +151,13 @@ impl Target {
             Ok(()) => progress.acknowledged += 1,
             Err(error) => progress.last_error = format!("{error:#}"),
         }
+    }
+
+    fn record_operation(&self, client: usize, member: usize, outcome: &anyhow::Result<()>) {
+        if let Err(error) = outcome {
+            refusals::note(self.workload, member, error);
+        }
+        self.record(client, member, outcome);
     }
 
     pub(crate) fn progress(&self) -> MutexGuard<'_, Vec<Vec<Progress>>> {

@@ -180,6 +180,7 @@ impl Connection {
     async fn run_commands(&mut self) -> Result<(), Gone> {
         let mut start = 0;
         self.session.has_left = self.hangup.has_left();
+        planted!(MutedWritesAreDropped => if self.session.has_left { return Err(Gone) });
         while self.session.blocked.is_none() && !self.session.is_closing {
             let limits = if matches!(self.session.login.grant, Grant::Nothing) {
                 Limits::Unauthenticated

@@ -3,6 +3,8 @@
 sim_hooks::bugs! {
     /// A Redis command whose client has left a cut-off member runs when that rejoins
     AbandonedCommandRuns,
+    /// After a pause, a write that asked for no reply is dropped if its client has closed the connection
+    MutedWritesAreDropped,
     /// A Redis follower is sent a command that it lacks, and drops that write
     FollowerGetsUnknownCommand,
     /// `ACL SETUSER` accepts `off` and ignores it

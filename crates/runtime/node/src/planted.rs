@@ -15,6 +15,10 @@ sim_hooks::bugs! {
     ThawRunsAbandonedCommands,
     /// A write that has waited behind late entries is refused as busy, and takes effect all the same
     RefusedWriteRuns,
+    /// A write that a long script has held up polls for the shard, and loses it to the next script again and again
+    HeldWritesPoll,
+    /// Writes whose clients wait are refused, because other clients have left
+    DeparturesShedOthers,
     /// A checkpoint that was spilled to disk ends with its next chunk
     SpillEndsEarly,
     /// A replica loads a peer's state and goes on, although that state is not on its disk

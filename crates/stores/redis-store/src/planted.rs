@@ -5,6 +5,8 @@ sim_hooks::bugs! {
     ScriptReadsOldState,
     /// Connections whose writes were merged all get the replies of the first one
     ReplyToWrongConnection,
+    /// A write that a long script has held up polls for the shard, and loses it to the next script again and again
+    HeldWritesPoll,
     /// A Redis shard stops to free each large value that is deleted
     ShardFreesLargeValues,
     /// A keyspace with an eviction policy refuses writes at its share of a member's memory

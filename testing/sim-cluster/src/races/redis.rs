@@ -61,7 +61,8 @@ fn leave_while_served(site: &Site) -> anyhow::Result<()> {
 fn move_master(site: &Site) -> anyhow::Result<()> {
     await_replicas(&site.admin())?;
     let ports = site.cluster.addresses(KEYSPACE);
-    let [old, new, ..] = site.cluster.running()[..] else { anyhow::bail!("a leader move needs two members") };
+    let hosts = eventually(|| site.cluster.voters(KEYSPACE, 0))?.concat();
+    let [old, new, ..] = hosts[..] else { anyhow::bail!("a leader move needs two replicas") };
     lead(site, old, KEYSPACE)?;
     let mut sentinel = net::redis(ports[new])?;
     eventually(|| {

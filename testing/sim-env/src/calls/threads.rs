@@ -15,6 +15,9 @@ use crate::scheduler::Wait;
 /// A thread that spins with `sched_yield` lets this much time pass in each round.
 const YIELD: Duration = Duration::from_micros(10);
 
+/// How long `strcoll` takes for each byte of its first string.
+const COMPARISON_PER_BYTE: Duration = Duration::from_micros(10);
+
 type Routine = unsafe extern "C" fn(*mut c_void) -> *mut c_void;
 
 struct Start {
@@ -56,9 +59,9 @@ replace! {
         sleep(YIELD)
     }
 
-    /// Computation takes no simulated time, except for this. Only Lua calls it, so a script can be slow by comparing strings.
+    /// Computation takes no simulated time, except for this. Only Lua calls it, so a script can be slow by comparing long strings.
     fn strcoll(a: *const c_char, b: *const c_char) -> c_int {
-        sleep(YIELD);
+        sleep(COMPARISON_PER_BYTE * libc::strlen(a).max(1) as u32);
         real(a, b)
     }
 

@@ -104,22 +104,21 @@ impl Workload for Holders {
         for old in tenures {
             let is_rival = |new: &&Tenure| new.lock == old.lock && new.member != old.member;
             for new in tenures.iter().filter(is_rival).filter(|new| old.span.contains(&new.span.start)) {
-                let excuse = incidents.iter().find_map(|(incident, span)| match *incident {
+                let fault = incidents.iter().find_map(|(incident, span)| match *incident {
                     Incident::Silence(member) if member == old.member && overlap(span, &old.span) => {
-                        Some("a holder's member was frozen or had no power")
+                        incident.fault()
                     }
-                    Incident::WrongClock if span.contains(&new.span.start) => {
-                        Some("a lock passed on while a clock was wrong")
-                    }
+                    Incident::WrongClock if span.contains(&new.span.start) => incident.fault(),
                     _ => None,
                 });
-                excuses::grant(excuse.with_context(|| {
+                let fault = fault.with_context(|| {
                     let late = old.span.end - new.span.start;
                     format!(
                         "the holder at n{} was told {late:.1?} after its successor started",
                         old.member + 1
                     )
-                })?);
+                })?;
+                excuses::grant("a lock's holder was told late", fault);
             }
         }
         Ok(format!("{} holders, each told before its successor started", tenures.len()))
@@ -219,7 +218,7 @@ mod tests {
             let new = Tenure { lock: 0, member: 1, span: at(20)..at(21) };
             Holders::check(&(vec![old, new], vec![(incident, at(5)..at(30))])).is_ok()
         };
-        assert!(holds(19, Incident::Disturbance) && holds(30, Incident::Silence(0)));
-        assert!(!holds(30, Incident::Disturbance) && !holds(30, Incident::Silence(1)));
+        assert!(holds(19, Incident::Disturbance("cut")) && holds(30, Incident::Silence(0)));
+        assert!(!holds(30, Incident::Disturbance("cut")) && !holds(30, Incident::Silence(1)));
     }
 }

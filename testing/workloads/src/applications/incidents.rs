@@ -6,9 +6,12 @@ use std::time::{Duration, Instant};
 
 use types::sync::lock;
 
-static NOTED: Mutex<Vec<(Incident, Range<Instant>)>> = Mutex::new(Vec::new());
+static NOTED: Mutex<Incidents> = Mutex::new(Vec::new());
 
-/// A kind of fault. Changes of leader and of settings are no incidents.
+/// Incidents, each with its time.
+pub(crate) type Incidents = Vec<(Incident, Range<Instant>)>;
+
+/// A kind of fault. Changes of leader and of settings are no incidents, and nor are [mild troubles](crate::mild) that come one at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Incident {
     /// One member has got SIGTERM while all others run. That excuses nothing.
@@ -17,8 +20,20 @@ pub enum Incident {
     Silence(usize),
     /// A wall clock is wrong.
     WrongClock,
-    /// Any other fault.
-    Disturbance,
+    /// Any other fault, by its name.
+    Disturbance(&'static str),
+}
+
+impl Incident {
+    /// The fault that an excuse names. `None` if it excuses nothing.
+    pub(super) fn fault(self) -> Option<&'static str> {
+        match self {
+            Incident::PlannedStop => None,
+            Incident::Silence(_) => Some("a frozen or dead member"),
+            Incident::WrongClock => Some("a wrong clock"),
+            Incident::Disturbance(name) => Some(name),
+        }
+    }
 }
 
 /// Notes an incident that begins now.
@@ -28,8 +43,18 @@ pub fn note(incident: Incident, lasts: Duration) {
 }
 
 /// All so far.
-pub(super) fn all() -> Vec<(Incident, Range<Instant>)> {
+pub(crate) fn all() -> Incidents {
     lock(&NOTED).clone()
+}
+
+/// The latest fault that was in effect at some moment of `span`, if each has effects for `aftermath` after its end.
+pub(crate) fn fault_during(
+    incidents: &Incidents,
+    span: &Range<Instant>,
+    aftermath: Duration,
+) -> Option<&'static str> {
+    let in_effect = incidents.iter().rev().filter(|(_, it)| overlap(&(it.start..it.end + aftermath), span));
+    in_effect.map(|(incident, _)| *incident).find_map(Incident::fault)
 }
 
 pub(super) fn is_current(incident: Incident) -> bool {

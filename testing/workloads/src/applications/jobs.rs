@@ -7,11 +7,11 @@ use std::sync::Mutex;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{bail, ensure};
+use anyhow::{Context, bail, ensure};
 use cluster::redis::Connection;
 use types::sync::lock;
 
-use super::incidents::{self, Incident, overlap};
+use super::incidents::{self, Incident, Incidents};
 use crate::{Target, Workload, excuses, net};
 
 const PAUSE: Duration = Duration::from_millis(400);
@@ -36,8 +36,7 @@ pub struct History {
     /// To a command that was pipelined behind a pop.
     wrong_reply: Option<String>,
     queued: Vec<u64>,
-    /// When a reply could be lost.
-    faults: Vec<Range<Instant>>,
+    incidents: Incidents,
 }
 
 impl Workload for Jobs {
@@ -56,10 +55,9 @@ impl Workload for Jobs {
         });
         let list = |member| net::redis(member)?.call("lrange jobs 0 -1");
         let lists = cluster.read_everywhere(self.0, list)?;
-        let faults = incidents::all().into_iter().filter(|(incident, _)| *incident != Incident::PlannedStop);
         Ok(History {
             queued: lists[0].split_whitespace().map(str::parse).collect::<Result<_, _>>()?,
-            faults: faults.map(|(_, span)| span.start..span.end + AFTERMATH).collect(),
+            incidents: incidents::all(),
             ..history.into_inner()?
         })
     }
@@ -75,10 +73,13 @@ impl Workload for Jobs {
         let lost: Vec<_> = history.acknowledged.iter().filter(|(job, _)| !found.contains(job)).collect();
         for (job, push) in &lost {
             let queued = push.start..history.latest_pop(push);
-            if !history.faults.iter().any(|fault| overlap(fault, &queued)) {
-                bail!("job {job} was acknowledged and is lost, although no fault could lose a reply then");
-            }
-            excuses::grant("a job's reply was lost during a fault");
+            let fault =
+                incidents::fault_during(&history.incidents, &queued, AFTERMATH).with_context(|| {
+                    format!(
+                        "job {job} was acknowledged and is lost, although no fault could lose a reply then"
+                    )
+                })?;
+            excuses::grant("a job's reply was lost", fault);
         }
         ensure!(
             lost.len() <= history.unanswered_pops,
@@ -171,12 +172,12 @@ mod tests {
                 unanswered_pops,
                 wrong_reply: None,
                 queued: queued.to_vec(),
-                faults: vec![at(fault.start)..at(fault.end)],
+                incidents: vec![(Incident::Disturbance("cut"), at(fault.start)..at(fault.end))],
             };
             Jobs::check(&history).is_ok()
         };
         assert!(holds(&[0], 0..1, 0) && holds(&[], 13..20, 1));
-        assert!(!holds(&[], 0..9, 1) && !holds(&[], 15..20, 1), "the fault was at another time");
+        assert!(!holds(&[], 0..4, 1) && !holds(&[], 15..20, 1), "the fault was at another time");
         assert!(!holds(&[], 13..20, 0), "every pop was answered");
         assert!(!holds(&[0, 1], 13..20, 1), "a job was delivered and is still queued");
     }

@@ -22,8 +22,10 @@ const READING: &str = "return redis.call('mget', 'a', 'b')";
 /// Exceeds the budget of a script that runs in the log.
 const LONG: &str =
     "local a = redis.call('incr', 'a') for i = 1, 1000000 do end return {a, redis.call('incr', 'b')}";
-/// It compares strings because that takes time under simulation, where an empty loop would stop the clock.
-const ENDLESS: &str = "redis.call('incr', 'a') while KEYS[1] < 'b' do end";
+/// It compares strings because that takes time under simulation, where an empty loop would stop the clock. Each comparison
+/// switches threads there, so they are long and few.
+const ENDLESS: &str =
+    "redis.call('incr', 'a') local s = ('a'):rep(100) while s <= s do for i = 1, 300 do end end";
 /// Grows a string fiftyfold at each step, so it goes from 6 MB to beyond the memory limit before anybody can kill it.
 const GREEDY: &str = "redis.call('incr', 'a')
     local grow, s = loadstring('local s = ... return s' .. ('..s'):rep(49)), 'x' while true do s = grow(s) end";

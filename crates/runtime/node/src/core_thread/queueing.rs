@@ -58,6 +58,7 @@ impl<P: Driven> CoreThread<P> {
 
     #[cold]
     fn queue_if_needed(&mut self, now: Now, write: Write) {
+        planted!(HeldWritesPoll => return self.admit(now, write));
         let (log, bytes) = (self.log_for_queue(now), write.body.len() as u64);
         if !self.queue.must_wait(now.mono, bytes, &log) {
             let pass = self.queue.pass(now.mono, bytes);
@@ -115,6 +116,7 @@ impl<P: Driven> CoreThread<P> {
                 Verdict::Dropped(Queued { write, .. }) => {
                     self.shared.metrics.proposals_failed.add(write.reply.requests() as u64);
                     write.refuse(ProposeError::Busy);
+                    planted!(DeparturesShedOthers => self.queue.take_all().into_iter().for_each(|it| it.write.refuse(ProposeError::Busy)));
                 }
             }
         }

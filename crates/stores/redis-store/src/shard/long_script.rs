@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 use node::{Merged, Withdrawal};
 use redis_machine::{LongScript, Outcome, Output, Refusal, Request, SCRIPT_LEASE_MS, ScriptRun, ScriptStep};
-use sim_hooks::reached;
+use sim_hooks::{planted, reached};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
@@ -141,6 +141,9 @@ pub(super) fn finish<'a>(
 /// The queue keeps a request until a script's hold ends or is overdue. It knows nothing of the other reasons for which one is turned away:
 /// an import, a fence, or an overdue hold, which answers only a batch with `BUSY`. Such a request is tried again after a pause.
 async fn pause_unless_queued(shard: &Shard, is_batch: bool, since: Instant) -> Result<(), RunError> {
+    planted!(HeldWritesPoll => while shard.inspect(|state| state.hold()).await.is_some() {
+        sleep((since.elapsed() / 4).min(PAUSE)).await;
+    });
     let is_queued = match shard.inspect(|state| state.hold()).await {
         Some(hold) => unix_ms() < hold.busy_ms.min(hold.lapses_ms),
         None => is_batch,
