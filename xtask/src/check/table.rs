@@ -147,7 +147,8 @@ fn sources() -> Vec<Vec<Row>> { vec![
         gate("docs/claims", 5 * S).calls(docs::check).guards("*.rs Cargo.toml README.md docs/ reliability/"),
         gate("docs/links", 2 * S).calls(book::check).guards("*.md docs/"),
         gate("docs/runbook-syntax", 2 * S).runs("python3 -B testing/e2e/runbooks/test_runbooks.py").guards("docs/ testing/e2e/runbooks"),
-        gate("docs/client-faults", S).runs("python3 -B testing/e2e/clients/faults/test_books.py").runs("python3 -B testing/e2e/clients/faults/page.py")
+        gate("docs/client-faults", S).runs("python3 -B testing/e2e/clients/faults/test_books.py").runs("python3 -B testing/e2e/clients/faults/test_verdicts.py")
+            .runs("python3 -B testing/e2e/clients/faults/page.py")
             .guards("docs/reference reliability/ testing/e2e/clients/faults"),
         full("manual/book", 10 * S).calls(book::build).needs(&[MDBOOK]).guards("docs/"),
         full("manual/examples", 6 * MIN).runs("$e2e manual").scoped("", Change::examples).guards("crates/cli"),
@@ -304,6 +305,7 @@ fn clusters() -> Vec<Vec<Row>> { vec![
         gate("bad-input", 30 * S).runs("$e2e bad-input").needs(&[Root]).sharing(FixedPorts).guards("config member"),
         full("plug/long", 5 * MIN).runs("$e2e plug"),
         full("members", 3 * MIN).runs("$e2e members"),
+        full("members/moves", 2 * MIN).runs("$e2e members moves").needs(&[Root, IP]).guards("admin command-line member-process testing/e2e/moves"),
         full("hung-sync", MIN).runs("$e2e hung-sync"),
         full("groups", 10 * MIN).runs("python3 -B testing/e2e/groups/main.py $release").guards("keyspaces testing/e2e/groups"),
     ]),
@@ -316,7 +318,7 @@ fn clusters() -> Vec<Vec<Row>> { vec![
         gate("lifecycle", 40 * S).runs("$e2e lifecycle"),
     ]),
     guarding("crates/consensus crates/runtime crates/stores crates/frontends testing/e2e/clients/faults", [
-        full("client-faults", 9 * MIN).runs("$e2e client-faults --althing $release")
+        full("client-faults", 20 * MIN).runs("$e2e client-faults --althing $release")
             .needs(&[Root, IP, NPM, GO, Micromamba, Package("nftables"), Package("golang-etcd-server-dev")]),
     ]),
     guarding("keyspace-catalog keyspaces admin built-in", [
