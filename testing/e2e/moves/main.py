@@ -135,7 +135,10 @@ class Cluster:
         said = subprocess.run(self.althing("doctor --json"), check=False, capture_output=True, text=True).stdout
         findings = [json.loads(line) for line in said.splitlines()]
         assert findings, "doctor prints nothing"
-        return [it["finding"] for it in findings if it["verdict"] == "wrong" and it["about"] not in ABOUT_THE_MACHINE]
+        wrong = [it["finding"] for it in findings if it["verdict"] == "wrong" and it["about"] not in ABOUT_THE_MACHINE]
+        for finding in wrong:
+            print(f"doctor says: {finding}", flush=True)
+        return wrong
 
 
 def rolling_restart(cluster: Cluster) -> None:
