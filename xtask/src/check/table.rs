@@ -305,7 +305,7 @@ fn clusters() -> Vec<Vec<Row>> { vec![
         gate("bad-input", 30 * S).runs("$e2e bad-input").needs(&[Root]).sharing(FixedPorts).guards("config member"),
         full("plug/long", 5 * MIN).runs("$e2e plug"),
         full("members", 3 * MIN).runs("$e2e members"),
-        full("members/moves", 2 * MIN).runs("$e2e members moves").needs(&[Root, IP]).guards("admin command-line member-process testing/e2e/moves"),
+        full("member-moves", 2 * MIN).runs("$e2e members moves").needs(&[Root, IP]).guards("admin command-line member-process testing/e2e/moves"),
         full("hung-sync", MIN).runs("$e2e hung-sync"),
         full("groups", 10 * MIN).runs("python3 -B testing/e2e/groups/main.py $release").guards("keyspaces testing/e2e/groups"),
     ]),

@@ -161,7 +161,7 @@ mod tests {
     }
 
     /// A record of TLS holds 16 KiB.
-    #[test]
+    #[sim_test::test]
     fn everything_that_has_arrived_is_read_without_waiting_for_more() {
         let authority = Authority::new();
         for (scheme, tls) in [("http", None), ("https", Some(certificates(&authority)))] {

@@ -43,7 +43,8 @@ mod setup;
 mod shadow;
 mod shared;
 mod shrink;
-#[cfg(all(test, development))]
+#[cfg(test)]
+#[cfg(development)]
 mod slow_disks;
 pub mod sweep;
 mod twins;
