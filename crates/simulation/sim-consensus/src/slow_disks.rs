@@ -89,7 +89,8 @@ fn a_transfer_takes_one_election() {
     for protocol in WITH_TRANSFERS {
         assert_eq!(transfer.assert_served(protocol).new_epochs, 1, "{protocol}");
     }
-    assert!(transfer.with("Replica(TransferIgnoresDisks)").run(ProtocolName::Raft).new_epochs > 1);
+    // The leader gives the transfer up before the target has synced its entries.
+    assert_eq!(transfer.with("Replica(TransferIgnoresDisks)").run(ProtocolName::Raft).new_epochs, 0);
 }
 
 #[test]

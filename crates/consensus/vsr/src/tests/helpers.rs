@@ -49,7 +49,8 @@ pub fn start_own_view(cluster: &mut Cluster<Vsr>, id: u64) {
     for _ in 0..3 {
         time_out(cluster, id);
         cluster.deliver_all();
-        if vsr(cluster, id).epoch > before && primary(cluster, id) == id {
+        // A planted bug may have been caught already, and then the cluster stands still.
+        if !cluster.is_safe() || (vsr(cluster, id).epoch > before && primary(cluster, id) == id) {
             return;
         }
     }
