@@ -10,10 +10,10 @@ use super::*;
 const TIMEOUT: Duration = Duration::from_secs(30);
 const LOGIN: &str = "proxy-authorization: basic yw5uonnly3jlda==";
 
-#[sim_test::test]
+#[sim_test::test(real)]
 #[cfg_attr(not(target_os = "linux"), ignore = "other systems may reset a handshake when the backlog is full")]
 async fn a_silent_address_does_not_hide_the_next() {
-    // A listener whose backlog is full drops further handshakes.
+    // A listener whose backlog is full drops further handshakes. The simulated network has no backlog.
     let silent = bound().listen(1).unwrap();
     let (address, mut waiting) = (silent.local_addr().unwrap(), Vec::new());
     while let Ok(Ok(stream)) = timeout(Duration::from_millis(200), TcpStream::connect(address)).await {
