@@ -13,7 +13,10 @@ use crate::net;
 /// A key for each number, in the keyspace with this name. An eventual one needs strict quorums that overlap.
 pub struct RedisKeys(pub &'static str);
 
-/// A client of one member that follows one `MOVED`.
+/// A leader can move between two hops, so cluster clients follow several redirections.
+const REDIRECTS_MAX: usize = 5;
+
+/// A client of one member that follows `MOVED`.
 pub struct Redirected {
     first: Connection,
     others: BTreeMap<SocketAddr, Connection>,
@@ -42,17 +45,21 @@ impl Set for RedisKeys {
 impl Redirected {
     /// Runs a command that must succeed.
     pub fn call(&mut self, line: &str) -> anyhow::Result<String> {
-        self.first.send_lines(&[line])?;
-        let address: SocketAddr = match self.first.read()? {
-            Reply::Error(error) if error.starts_with("MOVED") => {
-                error.rsplit(' ').next().context("no address")?.parse()?
-            }
-            Reply::Error(error) => bail!(error),
-            reply => return Ok(reply.flat()),
-        };
-        match self.others.entry(address) {
-            Entry::Occupied(known) => known.into_mut().call(line),
-            Entry::Vacant(new) => new.insert(net::redis(address)?).call(line),
+        let mut connection = &mut self.first;
+        for _ in 0..=REDIRECTS_MAX {
+            connection.send_lines(&[line])?;
+            let address: SocketAddr = match connection.read()? {
+                Reply::Error(error) if error.starts_with("MOVED") => {
+                    error.rsplit(' ').next().context("no address")?.parse()?
+                }
+                Reply::Error(error) => bail!(error),
+                reply => return Ok(reply.flat()),
+            };
+            connection = match self.others.entry(address) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => new.insert(net::redis(address)?),
+            };
         }
+        bail!("`{line}` was redirected more than {REDIRECTS_MAX} times")
     }
 }
