@@ -8,7 +8,7 @@
 //! ```
 //!
 //! A copy of a disk has the starts of its original up to the moment of copying. Every later start of either has a random id that the
-//! other lacks. So the two can be told apart however often each has started, which a plain counter could not do.
+//! other lacks. So their histories differ however often each has started, whereas two plain counters could be equal.
 //!
 //! Invariants:
 //! - `CountedBeforeAnnounced`: the driver announces only starts that are durable, so a crash never makes a disk look old.

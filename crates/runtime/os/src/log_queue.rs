@@ -1,4 +1,4 @@
-//! Lines on their way to a log. An output that blocks costs lines, and never holds up whoever logs.
+//! Lines on their way to a log. If the output blocks, lines are dropped, and no thread that logs has to wait.
 //!
 //! ```text
 //!   any thread ──push──▶ a bounded buffer ──▶ the output's own thread ──▶ a pipe, a terminal or a file

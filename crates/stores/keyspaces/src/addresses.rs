@@ -30,7 +30,8 @@ pub(crate) async fn run(keyspaces: Keyspaces) {
     for (member, lists) in &candidates {
         default.transport().suggest(*member, lists.concat());
     }
-    let (mut introduced, mut checked) = (BTreeSet::new(), BTreeMap::new());
+    let mut introduced = BTreeSet::new();
+    let mut checked = BTreeMap::new();
     loop {
         tokio::time::sleep(keyspaces.scaled(keyspaces.0.config.election_timeout)).await;
         if keyspaces.has(Feature::MemberStarts) {
@@ -70,7 +71,8 @@ fn candidates(config: &node::Config, me: NodeId, stored: &[MemberInfo]) -> Candi
 /// Compares each new process's URLs with the stored ones. It does so once, because `members update` may name an address ahead of a move.
 async fn store_announced_urls(keyspaces: &Keyspaces, checked: &mut BTreeMap<NodeId, u64>) {
     let default = keyspaces.default_store();
-    let (followed, members) = (default.transport().starts().followed(), default.members());
+    let followed = default.transport().starts().followed();
+    let members = default.members();
     checked.retain(|id, _| followed.contains_key(id));
     for member in members {
         let Some(start) = followed.get(&member.id) else { continue };
@@ -96,7 +98,9 @@ async fn store_if_moved(keyspaces: &Keyspaces, member: &MemberInfo, start: &Anno
         return false;
     }
     let answers_at = |urls: Vec<String>| {
-        let (peers, id, process) = (default.transport().clone(), member.id, start.process);
+        let peers = default.transport().clone();
+        let id = member.id;
+        let process = start.process;
         let found = supervisor::spawn_blocking(move || peers.process_at(id, &urls));
         async move { matches!(found.await, Ok(Ok(found)) if found == process) }
     };
@@ -120,7 +124,8 @@ fn reconnect_groups(keyspaces: &Keyspaces, introduced: &mut BTreeSet<(u64, NodeI
     if leaderless.is_empty() {
         return introduced.clear();
     }
-    let (catalog, members) = (keyspaces.catalog(), keyspaces.default_store().members());
+    let catalog = keyspaces.catalog();
+    let members = keyspaces.default_store().members();
     for group in leaderless {
         let Some((_, listed)) = catalog.group(group.id) else { continue };
         let known = group.node.members();

@@ -34,7 +34,9 @@ types::wire_fields! { RecordedStart { member, start } }
 /// Runs until it is dropped.
 pub(crate) async fn run(keyspaces: Keyspaces) {
     let default = keyspaces.default_store();
-    let (mut pause, mut settled, mut fillers) = (PAUSE_MIN, None, BTreeMap::new());
+    let mut pause = PAUSE_MIN;
+    let mut settled = None;
+    let mut fillers = BTreeMap::new();
     loop {
         if default.version().has(Feature::MemberStarts)
             && let Err(error) = exchange_with_log(&keyspaces, &mut settled).await
@@ -58,9 +60,11 @@ async fn exchange_with_log(keyspaces: &Keyspaces, settled: &mut Option<u64>) -> 
         0 => Vec::new(),
         _ => Vec::from_bytes(record.bytes).map_err(unavailable)?,
     };
-    let (me, members) = (default.id(), default.applied_members().map_err(unavailable)?);
+    let me = default.id();
+    let members = default.applied_members().map_err(unavailable)?;
     recorded.retain(|it| members.iter().any(|member| member.id == it.member));
-    let (peers, own) = (default.transport(), default.transport().starts().own());
+    let peers = default.transport();
+    let own = default.transport().starts().own();
     for RecordedStart { member, start } in &recorded {
         if *member != me {
             peers.learn_start(*member, start);
@@ -84,7 +88,8 @@ async fn exchange_with_log(keyspaces: &Keyspaces, settled: &mut Option<u64>) -> 
 /// `fillers` counts the empty commands that this process has committed in each group.
 async fn conclude_repairs(keyspaces: &Keyspaces, fillers: &mut BTreeMap<GroupId, u32>) {
     for group in keyspaces.groups().into_iter().filter(|group| group.node.has_old_disk()) {
-        let (node, filled) = (group.node.clone(), fillers.entry(group.id).or_default());
+        let node = group.node.clone();
+        let filled = fillers.entry(group.id).or_default();
         // A PBFT replica votes again only beyond every slot on which it may have voted, and an idle group would never get there.
         while !node.trusts_peers()
             && node.is_recovering()
