@@ -6,15 +6,13 @@ Prints the member's CPU time for a hand-over, beside that in a queue of 10. Ever
 import asyncio
 import base64
 import json
-import os
 import resource
 import sys
 import urllib.request
 from contextlib import closing
-from pathlib import Path
 from typing import Any
 
-from starter import Member, wait_until
+from starter import Member, cpu_seconds, wait_until
 
 SHORT = 10
 JOINING_AT_ONCE = 256
@@ -69,9 +67,9 @@ class Queue:
                 if count % JOINING_AT_ONCE == 0 or count == length:
                     await asyncio.to_thread(self.await_length, count)
             entries = self.entries()
-            before = cpu_seconds(self.member)
+            before = cpu_seconds(self.member.process.pid)
             self.is_full.set()
-        spent = cpu_seconds(self.member) - before
+        spent = cpu_seconds(self.member.process.pid) - before
         # Readers that stand together share a turn.
         turns, exclusive = {}, 0
         for entry in entries:
@@ -82,11 +80,6 @@ class Queue:
 
     def await_length(self, length: int) -> None:
         wait_until(lambda: len(self.entries()) == length, what=f"{length} are in the queue")
-
-
-def cpu_seconds(member: Member) -> float:
-    fields = Path(f"/proc/{member.process.pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def main(althing: str, length: int = 4096) -> None:

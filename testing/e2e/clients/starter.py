@@ -1,4 +1,4 @@
-"""Free ports, polling, and clusters on the loopback interface, for all suites in Python. Each directory that needs it has a link to it."""
+"""Free ports, polling, meters, and clusters on the loopback interface, for all suites in Python. Each directory that needs it has a link to it."""
 
 import itertools
 import os
@@ -45,6 +45,17 @@ def wait_until(
         assert time.monotonic() < deadline, f"waited {seconds} s in vain until {what}"
         time.sleep(pause)
         pause = min(2 * pause, 0.05)
+
+
+def cpu_seconds(pid: int) -> float:
+    """Of all threads, including those that have ended."""
+    # Linux' id of the clock that counts a process' CPU time.
+    return time.clock_gettime(~pid << 3 | 2)
+
+
+def resident_bytes(pid: int) -> int:
+    """Without the pages of files."""
+    return int(Path(f"/proc/{pid}/status").read_text().split("RssAnon:")[1].split()[0]) << 10
 
 
 class Member:

@@ -15,7 +15,8 @@ from machine import Failed, check
 
 PAUSE_SECONDS = 0.05
 TIMEOUT_SECONDS = 5
-PREFIX = "numbers/"
+NAME = "inserted-numbers"
+PREFIX = f"{NAME}/"
 
 
 class Connection(Protocol):
@@ -56,16 +57,21 @@ class Redis:
     """One set."""
 
     def __init__(self, host: str, tls: ssl.SSLContext) -> None:
-        self.socket = tls.wrap_socket(socket.create_connection((host, 6379), TIMEOUT_SECONDS), server_hostname=host)
+        self.connection = resp.Stream(tls.wrap_socket(socket.create_connection((host, 6379), TIMEOUT_SECONDS), server_hostname=host))
 
     def insert(self, number: int) -> None:
-        resp.call(self.socket, "SADD", "numbers", str(number))
+        self.call("SADD", NAME, str(number))
 
     def read(self) -> set[int]:
-        return set(map(int, resp.call(self.socket, "SMEMBERS", "numbers")))
+        return set(map(int, self.call("SMEMBERS", NAME)))
 
     def close(self) -> None:
-        self.socket.close()
+        self.connection.close()
+
+    def call(self, *words: str) -> Any:
+        (reply,) = self.connection.exchange([words])
+        check(not isinstance(reply, resp.Refusal), f"{words[0]} is answered with {reply}")
+        return reply
 
 
 class Writer:

@@ -188,10 +188,10 @@ def check_system_calls() -> None:
 
 
 def use_redis() -> None:
-    with socket.create_connection(("127.0.0.1", 6379)) as redis:
-        fill = "for i = 1, 20000 do redis.call('set', 'key' .. i, i) end return 1"
-        eventually(lambda: resp.call(redis, "EVAL", fill, "0"), seconds=15)
-        check(len(resp.call(redis, "KEYS", "key*")) == 20000, "KEYS misses keys")
+    redis = resp.Connection(6379)
+    fill = "for i = 1, 20000 do redis.call('set', 'key' .. i, i) end return 1"
+    eventually(lambda: check(redis.exchange([["eval", fill, 0]]) == [1], "the script is refused"), seconds=15)
+    check(len(redis.call("keys key*")) == 20000, "KEYS misses keys")
 
 
 class Backend(socketserver.StreamRequestHandler):

@@ -234,7 +234,7 @@ def check_lists() -> None:
     """Althing really lacks what the assessment says it does, where no table of the server tells."""
     with member("redis", "memcached", "zookeeper") as ours:
         client = Redis(ours.ports["redis"])
-        assert all(client.call("acl", it).startswith("-ERR") for it in ("load", "log", "save"))
+        assert all(client.call("acl", it).startswith("ERR") for it in ("load", "log", "save"))
         assert ours.etcd.send("GET", "/v2/keys/")[0] == 404
         assert ours.etcd.send("POST", "/v3/maintenance/downgrade", {"version": "3.4"})[0] != 200
         assert ours.etcd.send("POST", "/v3/kv/put", {"key": encode("k" * 40_000)})[0] != 200

@@ -9,7 +9,6 @@ import shlex
 import sys
 import time
 from collections.abc import Callable
-from pathlib import Path
 
 from servers import (
     Member,
@@ -23,6 +22,7 @@ from servers import (
     wait_until,
     zookeeper,
 )
+from starter import resident_bytes
 
 # The buffers of an import return to the system within this time.
 SETTLING_SECONDS = 8
@@ -31,10 +31,6 @@ misses: list[str] = []
 
 def pairs(prefix: str, count: int, sizes: list[int]) -> list[tuple[str, bytes]]:
     return [(f"{prefix}{number}", os.urandom(random.choice(sizes))) for number in range(count)]
-
-
-def resident_bytes(ours: Member) -> int:
-    return int(re.findall(r"RssAnon:\s*(\d+)", Path(f"/proc/{ours.process.pid}/status").read_text())[0]) << 10
 
 
 def data_bytes(ours: Member) -> int:
@@ -50,10 +46,10 @@ def measure(source: str, ours: Member, load: Callable[[], object]) -> None:
         if command.startswith("althing keyspace"):
             ours.must(*shlex.split(command)[1:])
     time.sleep(1)
-    before = resident_bytes(ours)
+    before = resident_bytes(ours.process.pid)
     load()
     time.sleep(SETTLING_SECONDS)
-    for name, measured in (("data_bytes", data_bytes(ours)), ("memory_bytes", resident_bytes(ours) - before)):
+    for name, measured in (("data_bytes", data_bytes(ours)), ("memory_bytes", resident_bytes(ours.process.pid) - before)):
         predicted = report["needs"][name]
         line = f"{report['system']}: {name}: predicted {predicted / 2**20:.1f} MiB, measured {measured / 2**20:.1f} MiB"
         is_near = abs(predicted - measured) <= measured / 3

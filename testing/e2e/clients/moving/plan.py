@@ -16,6 +16,7 @@ from typing import Any
 
 import starter
 from compare import under_writes
+from resp import Refusal
 from servers import (
     Member,
     Memcached,
@@ -59,13 +60,13 @@ def with_login(source: str, user: str = "") -> str:
 
 def logged_in(port: int, *login: str) -> Redis:
     client = Redis(port)
-    assert client.call("auth", *login) == "+OK"
+    assert client.call("auth", *login) == "OK"
     return client
 
 
 def refusals(port: int, user: str, password: str) -> list[str]:
     replies = Redis(port).pipeline([("auth", user, password), *ATTEMPTS])
-    return [it.split()[0] if it[:1] == "-" else "" for it in replies]
+    return [it.split()[0] if isinstance(it, Refusal) else "" for it in replies]
 
 
 @contextmanager
@@ -102,11 +103,11 @@ def check_users() -> None:
         source.pipeline([("set", "private", 1), ("config", "set", "requirepass", SECRET, "maxmemory", "6gb", "timeout", 900)])
         port, url = ours.ports["redis"], with_login(source.source)
         early = Redis(port)
-        assert early.call("dbsize") == ":0"
+        assert early.call("dbsize") == 0
         printed = althing("assess", url).stdout.split("\nPlan\n")[1].split("\n\n")[0]
         said = ours.must("import", url).stderr
         assert re.findall("plan: (.*)", said) == [it.strip() for it in printed.splitlines()] and SECRET not in said, said
-        assert early.input.read() == b"" and Redis(port).call("get", "private").startswith("-NOAUTH")
+        assert early.input.read() == b"" and Redis(port).call("get", "private").startswith("NOAUTH")
         for login in [(name, password) for name in (*USERS, "default") for password in (SECRET, "second")]:
             assert refusals(port, *login) == refusals(source.port, *login), login
         copy = logged_in(port, SECRET)
@@ -116,21 +117,21 @@ def check_users() -> None:
         copy.pipeline([("flushall",), ("function", "flush"), ("config", "set", "timeout", 800), ("acl", "setuser", "default", ">new")])
         kept = re.findall("kept the (.*),", ours.must("import", url).stderr)
         assert kept == ["keyspace's timeout=800", "user or role default@redis"], kept
-        assert logged_in(port, "new").call("acl", "dryrun", "default", "psync", "?", -1) == "+OK"
+        assert logged_in(port, "new").call("acl", "dryrun", "default", "psync", "?", -1) == "OK"
 
 
 def check_hidden_users() -> None:
     with redis("--requirepass", SECRET, "--rename-command", "ACL", "") as source, member("redis") as ours:
         ours.must("import", with_login(source.source), "--skip-plan")
-        assert Redis(ours.ports["redis"]).call("dbsize") == ":0"
+        assert Redis(ours.ports["redis"]).call("dbsize") == 0
         assert "made without users" in ours.must("import", with_login(source.source)).stderr
-        assert Redis(ours.ports["redis"]).call("dbsize").startswith("-NOAUTH")
-        assert logged_in(ours.ports["redis"], SECRET).call("dbsize") == ":0"
+        assert Redis(ours.ports["redis"]).call("dbsize").startswith("NOAUTH")
+        assert logged_in(ours.ports["redis"], SECRET).call("dbsize") == 0
     with redis() as source, member("redis") as ours:
         source.call("acl", "setuser", "copy", "on", f">{SECRET}", "+info", "+sync", "+psync", "+replconf")
         source.call("config", "set", "requirepass", "other")
         assert "no user with a password" in ours.must("import", with_login(source.source, "copy")).stderr
-        assert Redis(ours.ports["redis"]).call("dbsize").startswith("-NOAUTH")
+        assert Redis(ours.ports["redis"]).call("dbsize").startswith("NOAUTH")
 
 
 def check_concurrent_roles() -> None:
@@ -154,10 +155,10 @@ def check_restores() -> None:
         for flags in ((), ("--keyspace=redis",)):
             with member("redis") as other:
                 other.must("snapshot", "restore", f"{directory}/after", *flags)
-                assert Redis(other.ports["redis"]).call("get", "private").startswith("-NOAUTH")
+                assert Redis(other.ports["redis"]).call("get", "private").startswith("NOAUTH")
         replace = [program("althing"), "snapshot", "restore", "before", "--keyspace=redis", "--replace", ours.endpoints]
         subprocess.run(replace, cwd=directory, check=True)
-        assert Redis(ours.ports["redis"]).call("dbsize").startswith("-NOAUTH")
+        assert Redis(ours.ports["redis"]).call("dbsize").startswith("NOAUTH")
 
 
 def check_full_cache() -> None:
@@ -169,7 +170,7 @@ def check_full_cache() -> None:
         with planned_member({"member_flags": ["--listen cache=0.0.0.0:6379"]}) as (ours, port):
             keys = json.loads(ours.must("import", "--keyspace=cache", "--json", source.source).stdout)["keys"]
             copy = Redis(port)
-            assert copy.pipeline([("set", "next", 1), ("dbsize",)]) == ["+OK", f":{keys + 1}"]
+            assert copy.pipeline([("set", "next", 1), ("dbsize",)]) == ["OK", keys + 1]
             used, planned = (int(copy.info(it)) for it in ("used_memory", "maxmemory"))
             assert limit < used < planned < 1.5 * used and copy.info("maxmemory_policy") == "allkeys-lru", (used, planned)
 

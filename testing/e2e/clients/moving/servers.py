@@ -6,7 +6,6 @@ import http.client
 import json
 import os
 import socket
-import struct
 import subprocess
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
@@ -14,6 +13,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+import jute
+import resp
 import starter
 from starter import free_port
 
@@ -109,7 +110,11 @@ class Lines:
         self.input = self.socket.makefile("rb")
 
 
-class Redis(Lines):
+class Redis(resp.Stream):
+    def __init__(self, port: int) -> None:
+        super().__init__(socket.create_connection(("127.0.0.1", port), timeout=60))
+        self.port = port
+
     @property
     def source(self) -> str:
         return f"redis://127.0.0.1:{self.port}"
@@ -118,23 +123,7 @@ class Redis(Lines):
         return self.pipeline([words])[0]
 
     def pipeline(self, commands: Sequence[Sequence[object]]) -> list[Any]:
-        """An error is a text that starts with a minus."""
-        replies: list[Any] = []
-        for start in range(0, len(commands), 500):
-            batch = [[it if isinstance(it, bytes) else str(it).encode() for it in words] for words in commands[start : start + 500]]
-            frames = (b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(it), it) for it in words) for words in batch)
-            self.socket.sendall(b"".join(frames))
-            replies += [self.read() for _ in batch]
-        return replies
-
-    def read(self) -> Any:
-        line = self.input.readline().decode("latin-1").rstrip()
-        assert line, "the server closed the connection"
-        if line[0] in "+-:" or line[1:] == "-1":
-            return line
-        if line[0] == "$":
-            return self.input.read(int(line[1:]) + 2)[:-2].decode("latin-1")
-        return [self.read() for _ in range(int(line[1:]))]
+        return [reply for start in range(0, len(commands), 500) for reply in self.exchange(commands[start : start + 500])]
 
     def info(self, name: str) -> str:
         return str(self.call("info", "everything").split(f"\n{name}:")[1].split()[0])
@@ -156,47 +145,31 @@ class Memcached(Lines):
             assert all(self.input.readline() == b"STORED\r\n" for _ in batch)
 
 
-def buffer(data: bytes) -> bytes:
-    return struct.pack("!i", len(data)) + data
-
-
-class Zookeeper(Lines):
+class Zookeeper(jute.Connection):
     def __init__(self, port: int, directory: Path | None = None) -> None:
-        super().__init__(port)
+        super().__init__(f"127.0.0.1:{port}")
+        assert self.timeout_ms, "the server gave no session"
+        self.port = port
         self.directory = directory
-        self.socket.settimeout(5)
-        self.socket.sendall(buffer(struct.pack("!iqiq", 0, 0, 40_000, 0) + buffer(bytes(16))))
-        self.read()
-        self.socket.settimeout(60)
-
-    @property
-    def source(self) -> str:
-        return f"zookeeper://127.0.0.1:{self.port}"
-
-    def read(self) -> bytes:
-        header = self.input.read(4)
-        assert header, "the server closed the connection"
-        return self.input.read(struct.unpack("!i", header)[0])
-
-    def pipeline(self, opcode: int, bodies: Sequence[bytes]) -> list[int]:
-        """Returns the error codes."""
-        errors: list[int] = []
-        for start in range(0, len(bodies), 200):
-            batch = bodies[start : start + 200]
-            self.socket.sendall(b"".join(buffer(struct.pack("!ii", 1, opcode) + body) for body in batch))
-            errors += [struct.unpack("!iqi", self.read()[:16])[2] for _ in batch]
-        return errors
+        self.source = f"zookeeper://127.0.0.1:{port}"
 
     def create(self, pairs: Sequence[tuple[str, bytes]], acl: Sequence[Acl] = (OPEN,)) -> list[int]:
-        entries = b"".join(struct.pack("!i", bits) + buffer(scheme.encode()) + buffer(name.encode()) for bits, scheme, name in acl)
-        rest = struct.pack("!i", len(acl)) + entries + bytes(4)
-        return self.pipeline(1, [buffer(path.encode()) + buffer(data) + rest for path, data in pairs])
+        """Returns the error codes."""
+        errors = []
+        for start in range(0, len(pairs), 200):
+            batch = pairs[start : start + 200]
+            self.send(*((jute.CREATE, jute.create(path, data, entries=acl)) for path, data in batch))
+            for _ in batch:
+                reply = self.receive()
+                assert reply, "the server closed the connection"
+                errors.append(reply.error)
+        return errors
 
     def put_all(self, pairs: Sequence[tuple[str, bytes]], acl: Sequence[Acl] = (OPEN,)) -> None:
         assert not any(self.create(pairs, acl))
 
     def set(self, path: str, data: bytes) -> None:
-        assert self.pipeline(5, [buffer(path.encode()) + buffer(data) + struct.pack("!i", -1)]) == [0]
+        assert self.call(jute.SET_DATA, jute.buffer(path) + jute.buffer(data) + jute.int32(-1)).error == 0
 
 
 @contextmanager
@@ -232,7 +205,8 @@ def zookeeper(*properties: str) -> Iterator[Zookeeper]:
     java = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx600m", "-cp", os.environ["ZOOKEEPER_CLASS_PATH"]]
     main = ["org.apache.zookeeper.server.ZooKeeperServerMain", "./zoo.cfg"]
     with running([*java, *(f"-D{it}" for it in properties), *main], {"zoo.cfg": settings}) as directory:
-        wait_until(lambda: Zookeeper(port))
+        # While it starts, ZooKeeper may leave a connection unanswered.
+        wait_until(lambda: "Mode:" in jute.word(f"127.0.0.1:{port}", "srvr", seconds=5))
         yield Zookeeper(port, directory / "data")
 
 

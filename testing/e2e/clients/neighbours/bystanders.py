@@ -4,8 +4,9 @@ import time
 from dataclasses import dataclass
 from multiprocessing.connection import Connection
 
+import resp
 from kazoo.client import KazooClient
-from wire import Http, Lines, resp
+from wire import Http, Lines
 
 
 @dataclass
@@ -27,7 +28,7 @@ def serve(ports: dict[str, int], control: Connection) -> None:
         "lease": lambda: "TTL" in etcd.etcd("lease/keepalive", ID=lease)["result"],
         "put": lambda: "header" in etcd.etcd("kv/put", key=b"alive", lease=lease),
         "znode": lambda: zookeeper.retry(zookeeper.exists, "/alive"),
-        "incr": lambda: redis.call(resp("incr", "alive")).startswith(":"),
+        "incr": lambda: redis.call(resp.request("incr", "alive")).startswith(":"),
     }
     while True:
         times: dict[str, list[float]] = {name: [] for name in requests}

@@ -3,24 +3,15 @@
 import contextlib
 import os
 import selectors
-import struct
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
+import jute
 from kazoo.client import KazooClient
 from kazoo.exceptions import QuotaExceededError
-from wire import (
-    ZOOKEEPER_HANDSHAKE,
-    Http,
-    Lines,
-    connect,
-    etcd_json,
-    http_request,
-    resp,
-    sized,
-    zookeeper_request,
-)
+from resp import request
+from wire import Http, Lines, connect, etcd_json, http_request
 
 VALUE = os.urandom(500_000)
 WRITES_MAX = 2_400  # more than a member's memory
@@ -80,12 +71,12 @@ def redis(port: int, elements: int) -> Iterator[Filled]:
     client = Lines(port)
     for start in range(0, elements, 1_000):
         pairs = [word for number in range(start, start + 1_000) for word in (number, f"m{number}")]
-        assert client.call(resp("zadd", "ranks", *pairs)) == ":1000"
-        assert client.call(resp("mset", *pairs)) == "+OK"
-    refusal = until_refused(lambda number: client.call(resp("set", f"v{number}", VALUE)), "+OK", "-OOM")
-    reads = [resp("zunion", 2, "ranks", "ranks") * 3, resp("keys", "*x*") * 20, resp("mget", *["v0"] * 1_000), resp("get", "v0") * 1_000]
+        assert client.call(request("zadd", "ranks", *pairs)) == ":1000"
+        assert client.call(request("mset", *pairs)) == "+OK"
+    refusal = until_refused(lambda number: client.call(request("set", f"v{number}", VALUE)), "+OK", "-OOM")
+    reads = [request("zunion", 2, "ranks", "ranks") * 3, request("keys", "*x*") * 20, request("mget", *["v0"] * 1_000), request("get", "v0") * 1_000]
     yield Filled(refusal, "keyspace redis has used up its share of the memory", reads)
-    assert client.call(resp("flushall")) == "+OK"
+    assert client.call(request("flushall")) == "+OK"
 
 
 @contextlib.contextmanager
@@ -118,14 +109,14 @@ def zookeeper(port: int, elements: int) -> Iterator[Filled]:
             return repr(error)
         return ""
 
-    multi = (struct.pack(">i?i", 4, False, -1) + sized(b"/values/0") + b"\0") * 120 + struct.pack(">i?i", -1, True, -1)
+    multi = jute.multi([(jute.GET_DATA, jute.buffer("/values/0") + b"\0")] * 120)
     reads = [
-        zookeeper_request(104, sized(b"/tables")) * 1_500,
-        zookeeper_request(8, sized(b"/tables/parts") + b"\0") * 500,
-        zookeeper_request(22, multi) * 10,
+        jute.request(jute.COUNT_DESCENDANTS, jute.buffer("/tables")) * 1_500,
+        jute.request(jute.GET_CHILDREN, jute.buffer("/tables/parts") + b"\0") * 500,
+        jute.request(jute.MULTI_READ, multi) * 10,
     ]
     cause = "keyspace zookeeper has used .* its share of the memory"
-    yield Filled(until_refused(create, "", "Quota"), cause, [ZOOKEEPER_HANDSHAKE + pipeline for pipeline in reads])
+    yield Filled(until_refused(create, "", "Quota"), cause, [jute.handshake() + pipeline for pipeline in reads])
     client.delete("/values", recursive=True)
     client.stop()
 
@@ -133,8 +124,8 @@ def zookeeper(port: int, elements: int) -> Iterator[Filled]:
 @contextlib.contextmanager
 def eventual(port: int, _elements: int) -> Iterator[Filled]:
     client = Lines(port)
-    refusal = until_refused(lambda number: client.call(resp("set", f"v{number}", VALUE)), "+OK", "-OOM")
-    yield Filled(refusal, "carts.*(quota|of 32)", [resp("mget", *["v0"] * 500), resp("scan", 0, "count", 100_000) * 100])
+    refusal = until_refused(lambda number: client.call(request("set", f"v{number}", VALUE)), "+OK", "-OOM")
+    yield Filled(refusal, "carts.*(quota|of 32)", [request("mget", *["v0"] * 500), request("scan", 0, "count", 100_000) * 100])
 
 
 @contextlib.contextmanager

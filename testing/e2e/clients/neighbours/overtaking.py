@@ -14,10 +14,11 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from wire import connect, resp
+import resp
+from wire import connect
 
 # Each has a reply of one line, and needs no other member.
-COMMANDS = {"redis": resp("ping"), "memcached": b"version\r\n"}
+COMMANDS = {"redis": resp.request("ping"), "memcached": b"version\r\n"}
 DEPTH = 300
 QUEUED = 48
 AHEAD_MAX = QUEUED // 4
@@ -36,12 +37,12 @@ def check(pid: int, name: str, port: int, bystander_port: int) -> None:
 
 def answered_ahead(pid: int, command: bytes, port: int, bystander_port: int) -> int:
     with contextlib.ExitStack() as held:
-        bystander = held.enter_context(served(connect(bystander_port, "127.0.0.1"), resp("ping")))
+        bystander = held.enter_context(served(connect(bystander_port, "127.0.0.1"), resp.request("ping")))
         *queued, last = [held.enter_context(served(connect(port), command)) for _ in range(QUEUED + 1)]
         with paused(pid):
             for connection in queued:
                 connection.sendall(command * DEPTH)
-            bystander.sendall(resp("ping"))
+            bystander.sendall(resp.request("ping"))
             # The runtime starts with the connection that became ready last, so that must not be the bystander's.
             last.sendall(command * DEPTH)
         answered_ns = receive(bystander, 1)

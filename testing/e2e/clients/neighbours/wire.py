@@ -4,7 +4,6 @@ import base64
 import http.client
 import json
 import socket
-import struct
 from typing import Any
 
 # The greedy client has an address of its own, as it would on another machine.
@@ -15,11 +14,6 @@ def connect(port: int, source: str = GREEDY) -> socket.socket:
     connection = socket.create_connection(("127.0.0.1", port), 120, (source, 0))
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return connection
-
-
-def resp(*words: object) -> bytes:
-    parts = [word if isinstance(word, bytes) else str(word).encode() for word in words]
-    return b"*%d\r\n" % len(parts) + b"".join(b"$%d\r\n%s\r\n" % (len(part), part) for part in parts)
 
 
 class Lines:
@@ -54,14 +48,3 @@ def etcd_json(fields: dict[str, Any]) -> bytes:
 
 def http_request(method: str, path: str, body: bytes = b"") -> bytes:
     return f"{method} {path} HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-length: {len(body)}\r\n\r\n".encode() + body
-
-
-def sized(data: bytes) -> bytes:
-    return struct.pack(">i", len(data)) + data
-
-
-ZOOKEEPER_HANDSHAKE = sized(struct.pack(">iqiq", 0, 0, 40_000, 0) + sized(bytes(16)))
-
-
-def zookeeper_request(opcode: int, body: bytes) -> bytes:
-    return sized(struct.pack(">ii", 1, opcode) + body)

@@ -7,7 +7,7 @@ import urllib.error
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
-from peers import Connection, Refusal
+from resp import Connection, Refusal
 
 PROGRAM, ENDPOINT, PORT = sys.argv[1:]
 

@@ -20,7 +20,8 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from member import Member, new_member
-from peers import Connection, Refusal, server
+from peers import server
+from resp import Connection, Refusal
 
 USERS = ["ann", "bob"]
 PASSWORDS = ["one", "two", "three"]

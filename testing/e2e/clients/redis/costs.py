@@ -4,10 +4,11 @@ import sys
 import time
 from collections.abc import Iterable, Iterator
 from itertools import islice
-from pathlib import Path
 
 from cpu_costs import VALKEY_FLAGS, compare_cpu
-from peers import Connection, Refusal, server
+from peers import server
+from resp import Connection, Refusal
+from starter import resident_bytes
 
 MEMORY_RATIO_MAX = 1.5
 # A million of each.
@@ -36,10 +37,6 @@ def send(connection: Connection, lines: Iterable[str]) -> None:
         assert not any(isinstance(reply, Refusal) for reply in connection.pipeline(batch)), batch[0]
 
 
-def process_of(connection: Connection) -> Path:
-    return Path("/proc", connection.info("process_id"))
-
-
 def commands(kind: str) -> Iterator[str]:
     if kind in DATA:
         return map(DATA[kind].format, range(1_000_000))
@@ -52,13 +49,11 @@ def commands(kind: str) -> Iterator[str]:
 
 
 def growth(connection: Connection, kind: str) -> int:
-    def resident() -> int:
-        return int((process_of(connection) / "status").read_text().split("RssAnon:")[1].split()[0]) * 1024
-
-    before = resident()
+    pid = int(connection.info("process_id"))
+    before = resident_bytes(pid)
     send(connection, commands(kind))
     time.sleep(5)  # for a checkpoint to end
-    return resident() - before
+    return resident_bytes(pid) - before
 
 
 def compare_memory(ours: Connection, theirs: Connection, kind: str) -> None:

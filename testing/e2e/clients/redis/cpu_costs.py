@@ -14,7 +14,8 @@ from dataclasses import dataclass
 from itertools import chain, islice
 from pathlib import Path
 
-from peers import Connection
+from resp import Connection, bulks, request
+from starter import cpu_seconds
 
 SIZES = (1_000, 100_000)
 RATIO_MAX = 5
@@ -57,15 +58,6 @@ def read_cases() -> list[Case]:
     lines = Path(__file__).with_suffix(".txt").read_text().splitlines()
     columns = (line.split("|") if "|" in line else ["", line, ""] for line in lines if line and not line.startswith("#"))
     return [Case(*map(str.strip, it)) for it in columns]
-
-
-def bulks(words: Iterable[object]) -> list[bytes]:
-    encoded = (word if isinstance(word, bytes) else str(word).encode() for word in words)
-    return [b"$%d\r\n%b\r\n" % (len(word), word) for word in encoded]
-
-
-def request(*words: object) -> bytes:
-    return b"*%d\r\n%b" % (len(words), b"".join(bulks(words)))
 
 
 def score(number: int) -> int:
@@ -132,8 +124,7 @@ class Server:
 
     def __init__(self, connection: Connection, size: int, data: bytes) -> None:
         self.socket, self.size = connection.socket, size
-        # Linux' id of the clock that counts a process' CPU time.
-        self.clock = ~int(connection.info("process_id")) << 3 | 2
+        self.pid = int(connection.info("process_id"))
         self.expansions: dict[str, tuple[int, bytes]] = {}
         self.exchange(data)
 
@@ -176,12 +167,12 @@ class Server:
 
     def cpu_seconds(self) -> float:
         """Waits until the server is idle, since the clock lacks the time of threads that still run."""
-        earlier, now = 0.0, time.clock_gettime(self.clock)
+        earlier, now = 0.0, cpu_seconds(self.pid)
         for _ in range(200):
             if now - earlier < 20e-6:
                 break
             time.sleep(0.001)
-            earlier, now = now, time.clock_gettime(self.clock)
+            earlier, now = now, cpu_seconds(self.pid)
         return now
 
     def rounds(self, case: Case, depth: int) -> Iterator[float]:

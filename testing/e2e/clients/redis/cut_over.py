@@ -8,8 +8,9 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 
 from following import Cluster, new_cluster
-from peers import Connection, server
+from peers import server
 from relay import Relay
+from resp import Connection
 from starter import wait_until
 
 # Parts of the commands that the import sends to its source.

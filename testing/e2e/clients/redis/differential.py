@@ -15,7 +15,8 @@ from typing import Any, TypeVar
 
 from grammar import ALL_KEYS, SPECIFIC
 from member import Member, new_member
-from peers import Connection, Refusal, Typed, content, server
+from peers import content, server
+from resp import Connection, Refusal, Typed
 from steps import RESTARTS, UNORDERED, Generator, Kind, Step
 
 T = TypeVar("T")

@@ -14,7 +14,8 @@ from typing import Any
 from urllib.request import urlopen
 
 from following import Cluster, as_map, info, new_cluster, refused_commands, serves
-from peers import Connection, Refusal, server
+from peers import server
+from resp import Connection, Refusal
 from starter import free_port, wait_until
 
 PASSWORD = "secret"

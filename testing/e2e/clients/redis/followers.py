@@ -13,7 +13,8 @@ from contextlib import ExitStack, closing
 
 from following import Cluster, assert_equal, catch_up, info, new_cluster, serves
 from grammar import NEWER, SPECIFIC, expand, templates
-from peers import Connection, Refusal, server
+from peers import server
+from resp import Connection, Refusal
 from starter import free_port, wait_until
 from steps import Generator
 

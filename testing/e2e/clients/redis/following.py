@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import Any
 
-from peers import Connection, Refusal
+from resp import Connection, Refusal
 from starter import Member, wait_until
 
 DATABASES = (0, 1, 2)

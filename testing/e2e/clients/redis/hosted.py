@@ -18,7 +18,7 @@ from contextlib import ExitStack, contextmanager
 from following import catch_up, everything, new_cluster, serves
 from grammar import commands
 from importing import HOSTED, Fixture, Source, proxy, without
-from peers import Connection
+from resp import Connection
 from starter import free_port, wait_until
 
 SLOTS = (range(4000), range(4000, 12000), range(12000, 16384))

@@ -11,8 +11,8 @@ from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 from following import Cluster, serves
-from peers import Connection
 from relay import Relay
+from resp import Connection
 from starter import free_port, wait_until
 
 

@@ -3,10 +3,11 @@
 # mypy: disallow-untyped-defs
 
 import sys
-from pathlib import Path
 
 from member import new_member
-from peers import Connection, server
+from peers import server
+from resp import Connection
+from starter import cpu_seconds
 
 VALUE = "x" * 1_000_000
 REPLY_BYTES = len(f"${len(VALUE)}\r\n{VALUE}\r\n")
@@ -16,22 +17,16 @@ ROUNDS = 3
 RATIO_MAX = 2
 
 
-def cpu_ns(pid: str) -> int:
-    """Of all threads, including those that have ended."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) * 10_000_000
-
-
 def cost_us(connection: Connection, depth: int) -> float:
-    pid = connection.info("process_id")
+    pid = int(connection.info("process_id"))
     reply = bytearray(REPLY_BYTES)
-    before = cpu_ns(pid)
+    before = cpu_seconds(pid)
     for first in range(0, GETS, depth):
         connection.send([["get", f"key{it % KEYS}"] for it in range(first, first + depth)])
         for _ in range(depth):
             assert connection.input.readinto(reply) == REPLY_BYTES
             assert reply.endswith(b"x\r\n")
-    return (cpu_ns(pid) - before) / GETS / 1000
+    return (cpu_seconds(pid) - before) / GETS * 1e6
 
 
 def main() -> None:

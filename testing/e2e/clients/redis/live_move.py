@@ -12,7 +12,8 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
-from peers import Connection, server
+from peers import server
+from resp import Connection
 
 PROGRAM, ENDPOINT, PORT, *SOURCES = sys.argv[1:]
 CACHE = "maxmemory {} maxmemory-policy allkeys-lru"

@@ -4,7 +4,6 @@
 
 import asyncio
 import base64
-import struct
 import subprocess
 import sys
 import time
@@ -12,6 +11,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 
+import jute
 from member import Member
 from starter import wait_until
 from wire import BROKEN, Link, allow_many_connections, answers, connection, post
@@ -44,14 +44,8 @@ async def http(link: Link) -> bool:
 async def zookeeper(link: Link) -> bool:
     """Opens a session, adds a digest, and reads the root, which needs the login."""
     reader, writer = link
-
-    def sized(data: bytes) -> bytes:
-        return struct.pack(">i", len(data)) + data
-
-    connect = struct.pack(">iqiq", 0, 0, 30_000, 0) + sized(bytes(16))
-    add_auth = struct.pack(">iii", -4, 100, 0) + sized(b"digest") + sized(b"zookeeper:secret")
-    get_data = struct.pack(">ii", 1, 4) + sized(b"/") + b"\0"
-    writer.write(sized(connect) + sized(add_auth) + sized(get_data))
+    add_auth = jute.request(jute.AUTH, jute.int32(0) + jute.buffer("digest") + jute.buffer("zookeeper:secret"), jute.AUTH_XID)
+    writer.write(jute.handshake(timeout_ms=30_000) + add_auth + jute.request(jute.GET_DATA, jute.buffer("/") + b"\0"))
     replies = [await reader.readexactly(int.from_bytes(await reader.readexactly(4))) for _ in range(3)]
     return replies[-1][12:16] == bytes(4)
 

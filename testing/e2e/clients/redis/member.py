@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 
 import starter
-from peers import Connection, Refusal
+from resp import Connection, Refusal
 from starter import wait_until
 
 

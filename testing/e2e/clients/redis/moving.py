@@ -14,7 +14,8 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from grammar import commands
-from peers import Connection, content, server
+from peers import content, server
+from resp import Connection
 from starter import free_port, wait_until
 
 PROGRAM, ENDPOINT, PLAIN_PORT, SHARDED_PORT = sys.argv[1:]

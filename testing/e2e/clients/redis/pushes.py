@@ -17,7 +17,8 @@ from typing import Any
 
 from differential import fewest, quoted
 from member import Member
-from peers import Connection, Typed, server
+from peers import server
+from resp import Connection, Typed
 from starter import wait_until
 
 MEMBERS = 4

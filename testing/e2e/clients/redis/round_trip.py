@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from following import Cluster, new_cluster
-from peers import Connection, Refusal
+from resp import Connection, Refusal
 from starter import free_port, wait_until
 
 KEYSPACE = "second"

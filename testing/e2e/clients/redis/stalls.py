@@ -6,10 +6,10 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from multiprocessing.connection import Connection as Pipe
-from pathlib import Path
 
-from peers import Connection, Refusal, server
-from starter import wait_until
+from peers import server
+from resp import Connection, Refusal
+from starter import cpu_seconds, resident_bytes, wait_until
 
 KEYS = 2_000_000
 ELEMENTS = 500_000
@@ -38,14 +38,12 @@ class Server:
 
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
-        self.process = Path("/proc", connection.info("process_id"))
+        self.pid = int(connection.info("process_id"))
         self.waits_ms: dict[str, float] = {}
 
     def send(self, lines: Iterable[str]) -> None:
         for line in lines:
-            args = line.split(" ")
-            self.connection.socket.sendall("".join([f"*{len(args)}\r\n", *(f"${len(it)}\r\n{it}\r\n" for it in args)]).encode())
-            reply = self.connection.read()
+            (reply,) = self.connection.exchange([line.split(" ")])
             assert not isinstance(reply, Refusal), f"{line:.60}: {reply}"
 
     def fill(self, command: str, element: str, count: int = ELEMENTS) -> None:
@@ -56,16 +54,10 @@ class Server:
     def used_memory(self) -> int:
         return int(self.connection.info("used_memory"))
 
-    def resident_mib(self) -> int:
-        return int((self.process / "status").read_text().split("RssAnon:")[1].split()[0]) >> 10
-
     def is_idle(self) -> bool:
-        def ticks() -> int:
-            return sum(map(int, (self.process / "stat").read_text().rsplit(")")[-1].split()[11:13]))
-
-        before = ticks()
+        before = cpu_seconds(self.pid)
         time.sleep(0.2)
-        return ticks() - before < 4
+        return cpu_seconds(self.pid) - before < 0.04
 
     @contextmanager
     def reading(self, name: str) -> Iterator[None]:
@@ -159,10 +151,10 @@ def keys(it: Server) -> None:
     it.fill("mset", "key:{0} value:{0}")
     it.measure("FLUSHDB ASYNC", "flushdb async")
     it.send(["select 0"])
-    before = it.resident_mib()
+    before = resident_bytes(it.pid) >> 20
     it.measure("FLUSHALL ASYNC", "flushall async")
     time.sleep(5)
-    print(f"resident memory before FLUSHALL and 5 s later: {before} and {it.resident_mib()} MiB")
+    print(f"resident memory before FLUSHALL and 5 s later: {before} and {resident_bytes(it.pid) >> 20} MiB")
 
 
 def run(connection: Connection) -> dict[str, float]:

@@ -11,7 +11,7 @@ import sys
 from typing import Any
 
 import control
-import wire
+import jute
 from generator import CONNECTIONS, Generator, Request
 
 REQUESTS_PER_SUBTREE = 150
@@ -26,8 +26,8 @@ class Server:
         self.sessions = {0: 0}
         self.connections = [self.connect() for _ in range(CONNECTIONS)]
 
-    def connect(self, session: int = 0, password: bytes = bytes(16), timeout_ms: int = 40_000) -> wire.Connection:
-        connection = wire.Connection(next(self.hosts), session, password, timeout_ms)
+    def connect(self, session: int = 0, password: bytes = bytes(16), timeout_ms: int = 40_000) -> jute.Connection:
+        connection = jute.Connection(next(self.hosts), session, password, timeout_ms)
         self.sessions.setdefault(connection.session, len(self.sessions))
         return connection
 
@@ -35,64 +35,64 @@ class Server:
         outcomes: list[Any] = []
         for timeout_ms in (1, 10_000, 100_000):
             first = self.connect(timeout_ms=timeout_ms)
-            outcomes += [first.timeout_ms, first.call(wire.CLOSE_SESSION), first.receive()]
+            outcomes += [first.timeout_ms, first.call(jute.CLOSE_SESSION), first.receive()]
             late = self.connect(first.session, first.password)
             outcomes += [late.timeout_ms, late.session, late.password, late.receive()]
         old = self.connect()
         # In an ensemble too, only the same server closes the old connection at once.
-        new = wire.Connection("{}:{}".format(*old.socket.getpeername()), old.session, old.password, timeout_ms=30_000)
-        return [*outcomes, new.timeout_ms, new.session == old.session, old.receive(), new.call(wire.CLOSE_SESSION)]
+        new = jute.Connection("{}:{}".format(*old.socket.getpeername()), old.session, old.password, timeout_ms=30_000)
+        return [*outcomes, new.timeout_ms, new.session == old.session, old.receive(), new.call(jute.CLOSE_SESSION)]
 
     def exchange(self, index: int, request: Request) -> dict[str, Any]:
         """The reply, and the events that each connection has got by the time its member has caught up."""
         connection, opcode = self.connections[index], request[0]
         reply = connection.call(*request)
-        reader = wire.Reader(reply.body)
+        reader = jute.Reader(reply.body)
         body = None if reply.error else self.body(opcode, reader)
         outcome = {"xid": reply.xid, "zxid": reply.zxid, "error": reply.error, "body": body, "rest": reader.rest}
-        if opcode == wire.CLOSE_SESSION or reply.error in CLOSING_ERRORS:
+        if opcode == jute.CLOSE_SESSION or reply.error in CLOSING_ERRORS:
             outcome["after"] = connection.receive()
             connection.close()
-            self.connections[index] = self.connect(*(() if opcode == wire.CLOSE_SESSION else (connection.session, connection.password)))
-        outcome["events before the reply"] = list(connection.events) if opcode != wire.CLOSE_SESSION else None
-        outcome["events"] = [self.events(other, is_ordered=opcode != wire.CLOSE_SESSION) for other in self.connections]
+            self.connections[index] = self.connect(*(() if opcode == jute.CLOSE_SESSION else (connection.session, connection.password)))
+        outcome["events before the reply"] = list(connection.events) if opcode != jute.CLOSE_SESSION else None
+        outcome["events"] = [self.events(other, is_ordered=opcode != jute.CLOSE_SESSION) for other in self.connections]
         return outcome
 
     @staticmethod
-    def events(connection: wire.Connection, is_ordered: bool) -> list[tuple[int, str, int]]:
+    def events(connection: jute.Connection, is_ordered: bool) -> list[tuple[int, str, int]]:
         """A session's nodes are deleted in no fixed order."""
-        connection.call(wire.SYNC, wire.buffer("/"))
+        connection.call(jute.SYNC, jute.buffer("/"))
         events, connection.events = connection.events, []
         return events if is_ordered else sorted(events)
 
-    def stat(self, reader: wire.Reader) -> tuple[Any, ...]:
+    def stat(self, reader: jute.Reader) -> tuple[Any, ...]:
         czxid, mzxid, ctime, mtime, version, cversion, aversion, owner, size, *rest = reader.take("qqqqiiiqiiq")
         is_config = (czxid, aversion) == (0, -1)
         return (czxid, mzxid, ctime > 0, mtime > 0, version, cversion, aversion, self.sessions[owner], 0 if is_config else size, *rest)
 
-    def body(self, opcode: int, reader: wire.Reader) -> Any:
+    def body(self, opcode: int, reader: jute.Reader) -> Any:
         match opcode:
-            case wire.CREATE | wire.SYNC:
+            case jute.CREATE | jute.SYNC:
                 return reader.buffer()
-            case wire.CREATE2 | wire.CREATE_CONTAINER | wire.CREATE_TTL | wire.GET_DATA:
+            case jute.CREATE2 | jute.CREATE_CONTAINER | jute.CREATE_TTL | jute.GET_DATA:
                 data = reader.buffer()
                 return b"" if data and data.startswith(b"server.") else data, self.stat(reader)
-            case wire.EXISTS | wire.SET_DATA | wire.SET_ACL:
+            case jute.EXISTS | jute.SET_DATA | jute.SET_ACL:
                 return self.stat(reader)
-            case wire.GET_ACL:
+            case jute.GET_ACL:
                 return reader.vector(lambda: (reader.int32(), reader.buffer(), reader.buffer())), self.stat(reader)
-            case wire.GET_CHILDREN | wire.GET_EPHEMERALS:
+            case jute.GET_CHILDREN | jute.GET_EPHEMERALS:
                 return sorted(reader.vector(reader.buffer))
-            case wire.GET_CHILDREN2:
+            case jute.GET_CHILDREN2:
                 return sorted(reader.vector(reader.buffer)), self.stat(reader)
-            case wire.WHO_AM_I:
+            case jute.WHO_AM_I:
                 return sorted(reader.vector(lambda: (reader.buffer(), reader.buffer())))
-            case wire.MULTI | wire.MULTI_READ:
+            case jute.MULTI | jute.MULTI_READ:
                 results = []
                 while not (header := reader.take("i?i"))[1]:
                     results.append((header, self.body(header[0], reader)))
                 return results, header
-            case wire.COUNT_DESCENDANTS | wire.ADD_WATCH | -1:
+            case jute.COUNT_DESCENDANTS | jute.ADD_WATCH | -1:
                 return reader.int32()
         return None
 
@@ -100,7 +100,7 @@ class Server:
 def drop_unreadable_events(wanted: dict[str, Any], index: int, zookeeper: Server, althing: Server) -> None:
     """Before 3.9.6, ZooKeeper tells a restored watch of nodes that its client may not read. Both are asked, so that their xids stay equal."""
     for path in {path for _, path, _ in wanted["events"][index]}:
-        errors = {server.connections[index].call(wire.GET_DATA, wire.buffer(path) + bytes(1)).error for server in (zookeeper, althing)}
+        errors = {server.connections[index].call(jute.GET_DATA, jute.buffer(path) + bytes(1)).error for server in (zookeeper, althing)}
         if errors == {NO_AUTH}:
             for events in (wanted["events before the reply"], wanted["events"][index]):
                 events[:] = [event for event in events if event[1] != path]
@@ -118,11 +118,11 @@ def main() -> None:
         index = generator.random.randrange(CONNECTIONS)
         if number % REQUESTS_PER_SUBTREE == 0:
             generator.top = f"/top{number}"
-            request = wire.CREATE, wire.create(generator.top)
+            request = jute.CREATE, jute.create(generator.top)
         else:
             request = generator.request(index, zxid)
         wanted, got = zookeeper.exchange(index, request), althing.exchange(index, request)
-        if request[0] in (wire.SET_WATCHES, wire.SET_WATCHES2):
+        if request[0] in (jute.SET_WATCHES, jute.SET_WATCHES2):
             drop_unreadable_events(wanted, index, zookeeper, althing)
         assert wanted == got, f"request {number} of seed {seed} on connection {index}: {request}\nZooKeeper: {wanted}\nAlthing:   {got}"
         zxid = max(zxid, wanted["zxid"])

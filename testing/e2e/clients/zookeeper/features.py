@@ -10,7 +10,7 @@ import urllib.request
 from pathlib import Path
 
 import control
-import wire
+import jute
 from control import HOSTS, SECOND_HOSTS, althing, wait_until
 from kazoo.client import KazooClient
 from kazoo.exceptions import NoAuthError
@@ -50,7 +50,7 @@ def create_second(*flags: str) -> None:
 
 def serves(host: str) -> bool:
     """Until its keyspace exists, a port speaks HTTP and waits for more than four letters."""
-    with wire.dial(host) as connection:
+    with jute.dial(host) as connection:
         connection.settimeout(1)
         connection.sendall(b"isro")
         try:
@@ -60,63 +60,63 @@ def serves(host: str) -> bool:
 
 
 def bad_packets_close_only_their_connection() -> None:
-    truncated = wire.buffer(wire.int32(2) + wire.int32(wire.CREATE) + wire.create("/never")[:-2])
-    for number, packet in enumerate([wire.int32(0x100000), wire.int32(-5), truncated], start=1):
-        connection = wire.Connection(HOSTS[0])
-        connection.send((wire.CREATE, wire.create(f"/before{number}")))
+    truncated = jute.buffer(jute.int32(2) + jute.int32(jute.CREATE) + jute.create("/never")[:-2])
+    for number, packet in enumerate([jute.int32(0x100000), jute.int32(-5), truncated], start=1):
+        connection = jute.Connection(HOSTS[0])
+        connection.send((jute.CREATE, jute.create(f"/before{number}")))
         connection.socket.sendall(packet)
         assert connection.receive().error == 0 and connection.receive() is None
         assert control.log(0).count("malformed packet") == number
-        again = wire.Connection(HOSTS[0], connection.session, connection.password)
-        assert again.call(wire.EXISTS, wire.buffer("/never") + b"\0").error == NO_NODE
-    largest = 0xFFFFF - 8 - len(wire.create("/largest"))
-    assert again.call(wire.CREATE, wire.create("/largest", bytes(largest))).error == 0
-    assert again.call(wire.SASL, wire.buffer(b"")).error == AUTH_FAILED and again.receive() is None
+        again = jute.Connection(HOSTS[0], connection.session, connection.password)
+        assert again.call(jute.EXISTS, jute.buffer("/never") + b"\0").error == NO_NODE
+    largest = 0xFFFFF - 8 - len(jute.create("/largest"))
+    assert again.call(jute.CREATE, jute.create("/largest", bytes(largest))).error == 0
+    assert again.call(jute.SASL, jute.buffer(b"")).error == AUTH_FAILED and again.receive() is None
 
 
 def a_pipeline_keeps_its_order_on_a_follower() -> None:
-    connection = wire.Connection(HOSTS[(control.leader() + 1) % len(HOSTS)])
-    connection.call(wire.CREATE, wire.create("/pipeline"))
+    connection = jute.Connection(HOSTS[(control.leader() + 1) % len(HOSTS)])
+    connection.call(jute.CREATE, jute.create("/pipeline"))
     values = [str(number).encode() for number in range(500)]
     for value in values:
-        write = wire.buffer("/pipeline") + wire.buffer(value) + wire.int32(-1)
-        connection.send((wire.SET_DATA, write), (wire.GET_DATA, wire.buffer("/pipeline") + b"\1"))
+        write = jute.buffer("/pipeline") + jute.buffer(value) + jute.int32(-1)
+        connection.send((jute.SET_DATA, write), (jute.GET_DATA, jute.buffer("/pipeline") + b"\1"))
     for number, value in enumerate(values):
         assert connection.receive().error == 0
-        assert wire.Reader(connection.receive().body).buffer() == value
+        assert jute.Reader(connection.receive().body).buffer() == value
         assert len(connection.events) == number
 
 
 def a_session_moves_and_its_old_connection_is_refused() -> None:
-    old = wire.Connection(HOSTS[0])
-    assert wire.Connection(HOSTS[1], old.session, b"not the password").timeout_ms == 0
-    assert wire.Connection(HOSTS[1], zxid=1 << 40).timeout_ms is None
-    assert old.call(wire.CREATE, wire.create("/mover", flags=1)).error == 0
-    new = wire.Connection(HOSTS[1], old.session, old.password)
-    assert old.call(wire.DELETE, wire.buffer("/mover") + wire.int32(-1)).error == SESSION_MOVED
+    old = jute.Connection(HOSTS[0])
+    assert jute.Connection(HOSTS[1], old.session, b"not the password").timeout_ms == 0
+    assert jute.Connection(HOSTS[1], zxid=1 << 40).timeout_ms is None
+    assert old.call(jute.CREATE, jute.create("/mover", flags=1)).error == 0
+    new = jute.Connection(HOSTS[1], old.session, old.password)
+    assert old.call(jute.DELETE, jute.buffer("/mover") + jute.int32(-1)).error == SESSION_MOVED
     assert old.receive() is None
-    assert new.call(wire.EXISTS, wire.buffer("/mover") + b"\0").error == 0
+    assert new.call(jute.EXISTS, jute.buffer("/mover") + b"\0").error == 0
 
 
 def ttl_nodes_are_swept() -> None:
-    connection = wire.Connection(HOSTS[0])
-    assert connection.call(wire.CREATE_TTL, wire.create("/brief", flags=5) + wire.int64(100)).error == 0
-    wait_until(lambda: connection.call(wire.EXISTS, wire.buffer("/brief") + b"\0").error == NO_NODE, "the TTL node goes")
+    connection = jute.Connection(HOSTS[0])
+    assert connection.call(jute.CREATE_TTL, jute.create("/brief", flags=5) + jute.int64(100)).error == 0
+    wait_until(lambda: connection.call(jute.EXISTS, jute.buffer("/brief") + b"\0").error == NO_NODE, "the TTL node goes")
 
 
 def monitoring_sees_the_keyspace() -> None:
     assert json.loads(althing("keyspace", "show", "zookeeper", "--json"))["consensus"] == "zab"
-    assert [wire.word(HOSTS[0], letters) for letters in ("ruok", "isro")] == ["imok", "rw"]
-    states = [dict(line.split("\t") for line in wire.word(host, "mntr").splitlines())["zk_server_state"] for host in HOSTS]
+    assert [jute.word(HOSTS[0], letters) for letters in ("ruok", "isro")] == ["imok", "rw"]
+    states = [dict(line.split("\t") for line in jute.word(host, "mntr").splitlines())["zk_server_state"] for host in HOSTS]
     assert sorted(states) == ["follower", "follower", "leader"]
-    assert "zk_synced_followers\t2" in wire.word(HOSTS[states.index("leader")], "mntr")
-    connection = wire.Connection(HOSTS[0])
-    assert f"sid={connection.session:#x},lop=" in wire.word(HOSTS[0], "cons")
-    connection.call(wire.CREATE, wire.create("/listed", flags=1))
-    connection.call(wire.EXISTS, wire.buffer("/listed") + b"\1")
-    assert f"{connection.session:#x}:\n\t/listed\n" in wire.word(HOSTS[0], "dump")
-    assert f"/listed\n\t{connection.session:#x}\n" in wire.word(HOSTS[0], "wchp")
-    assert "not in the whitelist" in wire.word(HOSTS[0], "stmk")
+    assert "zk_synced_followers\t2" in jute.word(HOSTS[states.index("leader")], "mntr")
+    connection = jute.Connection(HOSTS[0])
+    assert f"sid={connection.session:#x},lop=" in jute.word(HOSTS[0], "cons")
+    connection.call(jute.CREATE, jute.create("/listed", flags=1))
+    connection.call(jute.EXISTS, jute.buffer("/listed") + b"\1")
+    assert f"{connection.session:#x}:\n\t/listed\n" in jute.word(HOSTS[0], "dump")
+    assert f"/listed\n\t{connection.session:#x}\n" in jute.word(HOSTS[0], "wchp")
+    assert "not in the whitelist" in jute.word(HOSTS[0], "stmk")
     assert 'althing_zookeeper_malformed_packets_total{keyspace="zookeeper"} 3' in fetch("/metrics")[1]
 
 
@@ -145,8 +145,8 @@ def a_backup_restores_whole_or_not_at_all() -> None:
 
         create_second("--quota", "64KiB")
         assert "quota" in althing("--keyspace", "second", "import", str(file), fails=True)
-        connection = wire.Connection(SECOND_HOSTS[0])
-        errors = [connection.call(wire.CREATE, wire.create(path, bytes(40_000))).error for path in ("/a", "/b")]
+        connection = jute.Connection(SECOND_HOSTS[0])
+        errors = [connection.call(jute.CREATE, jute.create(path, bytes(40_000))).error for path in ("/a", "/b")]
         assert errors == [0, QUOTA_EXCEEDED]
         althing("keyspace", "delete", "second", "--yes")
         assert connection.receive() is None
@@ -192,7 +192,7 @@ def roles_apply_to_paths() -> None:
     assert early.retry(early.get_children, "/app") == ["jobs"]
     assert [browse(query, "app:password")[0] for query in ("path=/app", "path=/public")] == [200, 403]
     assert fetch("/althing/v1/zookeeper/zookeeper/image", "app:password")[0] == 403
-    assert all("not in the whitelist" in wire.word(HOSTS[0], word) for word in ("cons", "dump", "wchc", "wchp"))
+    assert all("not in the whitelist" in jute.word(HOSTS[0], word) for word in ("cons", "dump", "wchc", "wchp"))
 
     def is_refused() -> bool:
         return isinstance(finished(app.get_async("/app")).exception, NoAuthError)
@@ -209,17 +209,17 @@ def finished(result):
 
 
 def a_member_without_a_quorum_drops_its_clients() -> None:
-    connection = wire.Connection(HOSTS[0])
+    connection = jute.Connection(HOSTS[0])
     control.kill(1, 2)
 
     def is_closed() -> bool:
-        connection.send((wire.PING, b""))
+        connection.send((jute.PING, b""))
         return connection.receive() is None
 
     wait_until(is_closed, "the connection closes")
-    wait_until(lambda: "not currently serving" in wire.word(HOSTS[0], "srvr"), "the member says so")
+    wait_until(lambda: "not currently serving" in jute.word(HOSTS[0], "srvr"), "the member says so")
     control.start(1, 2)
-    wait_until(lambda: wire.Connection(HOSTS[0], connection.session, connection.password).session == connection.session, "it goes on")
+    wait_until(lambda: jute.Connection(HOSTS[0], connection.session, connection.password).session == connection.session, "it goes on")
 
 
 if __name__ == "__main__":

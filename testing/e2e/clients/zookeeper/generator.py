@@ -7,8 +7,8 @@ import base64
 import hashlib
 import random
 
-import wire
-from wire import buffer, int32, int64
+import jute
+from jute import buffer, int32, int64
 
 SECRETS = ["ann:one", "bob:two", "nameless"]
 INVALID_PATHS = ["a", "a/b", "/a/", "//a", "/a//b", "/a/.", "/a/../b", "/a\0", "/a/\x07", "/a/\ufff5", "/.", "/zookeeper/"]
@@ -64,9 +64,9 @@ class Generator:
 
     def acl(self) -> bytes:
         if self.chance(0.7):
-            return wire.acl(wire.OPEN_ACL)
+            return jute.acl(jute.OPEN_ACL)
         ids = [self.random.choice(INVALID_IDS if self.chance(0.08) else VALID_IDS) for _ in range(self.random.randrange(4))]
-        return wire.acl([(self.random.choice([31, 31, 31, 1, 15, self.random.randrange(32)]), *name) for name in ids])
+        return jute.acl([(self.random.choice([31, 31, 31, 1, 15, self.random.randrange(32)]), *name) for name in ids])
 
     def create(self, in_multi: bool = False) -> Request:
         # Only here: where ZooKeeper repeats a path with such a character, as in the reply to sync, it sends invalid UTF-8.
@@ -75,71 +75,71 @@ class Generator:
         if self.chance(0.1):
             flags = self.random.choice([5, 5, 6] if in_multi else [5, 5, 6, 0])
             ttl_ms = self.random.choice([HOUR_MS, HOUR_MS, HOUR_MS, 0, 1 << 40])
-            return wire.CREATE_TTL, body + int32(flags) + int64(ttl_ms)
+            return jute.CREATE_TTL, body + int32(flags) + int64(ttl_ms)
         unusual = [7, -1] if in_multi else [4, 5, 7, -1]
         flags = self.random.choice(unusual if self.chance(0.05) else [0, 0, 0, 0, 0, 1, 2, 3])
-        return self.random.choice([wire.CREATE, wire.CREATE2]), body + int32(flags)
+        return self.random.choice([jute.CREATE, jute.CREATE2]), body + int32(flags)
 
     def container(self) -> Request:
         box = f"{self.top}/box{self.random.randrange(3)}"
-        request = wire.CREATE_CONTAINER, wire.create(box, flags=4)
-        child = wire.CREATE, wire.create(f"{box}/kept", flags=2)
-        return self.random.choice([request, (wire.MULTI, wire.multi([request, child])), child, (wire.EXISTS, buffer(box) + b"\0")])
+        request = jute.CREATE_CONTAINER, jute.create(box, flags=4)
+        child = jute.CREATE, jute.create(f"{box}/kept", flags=2)
+        return self.random.choice([request, (jute.MULTI, jute.multi([request, child])), child, (jute.EXISTS, buffer(box) + b"\0")])
 
     def delete(self) -> Request:
-        return wire.DELETE, buffer(self.random.choice(SYSTEM_PATHS) if self.chance(0.05) else self.path()) + self.version()
+        return jute.DELETE, buffer(self.random.choice(SYSTEM_PATHS) if self.chance(0.05) else self.path()) + self.version()
 
     def set_data(self) -> Request:
-        return wire.SET_DATA, buffer(self.any_path()) + self.data() + self.version()
+        return jute.SET_DATA, buffer(self.any_path()) + self.data() + self.version()
 
     def set_acl(self) -> Request:
-        return wire.SET_ACL, buffer(self.path()) + self.acl() + self.version()
+        return jute.SET_ACL, buffer(self.path()) + self.acl() + self.version()
 
     def check(self) -> Request:
-        return wire.CHECK, buffer(self.any_path()) + self.version()
+        return jute.CHECK, buffer(self.any_path()) + self.version()
 
     def multi(self) -> Request:
         kinds = [lambda: self.create(in_multi=True), self.delete, self.set_data, self.check]
-        return wire.MULTI, wire.multi(kind() for kind in self.random.choices(kinds, [3, 1, 2, 1], k=self.random.randrange(4)))
+        return jute.MULTI, jute.multi(kind() for kind in self.random.choices(kinds, [3, 1, 2, 1], k=self.random.randrange(4)))
 
     def read(self) -> Request:
-        opcode = self.random.choice([wire.EXISTS, wire.GET_DATA, wire.GET_CHILDREN, wire.GET_CHILDREN2, wire.GET_ACL])
+        opcode = self.random.choice([jute.EXISTS, jute.GET_DATA, jute.GET_CHILDREN, jute.GET_CHILDREN2, jute.GET_ACL])
         watch = self.chance(0.6)
-        return opcode, buffer(self.any_path()) + (b"" if opcode == wire.GET_ACL else bytes([watch]))
+        return opcode, buffer(self.any_path()) + (b"" if opcode == jute.GET_ACL else bytes([watch]))
 
     def multi_read(self) -> Request:
-        opcodes = self.random.choices([wire.GET_DATA, wire.GET_CHILDREN], k=self.random.randrange(4))
-        return wire.MULTI_READ, wire.multi((opcode, buffer(self.any_path()) + b"\0") for opcode in opcodes)
+        opcodes = self.random.choices([jute.GET_DATA, jute.GET_CHILDREN], k=self.random.randrange(4))
+        return jute.MULTI_READ, jute.multi((opcode, buffer(self.any_path()) + b"\0") for opcode in opcodes)
 
     def manage_watches(self) -> Request:
         path = buffer(self.any_path())
         if self.chance(0.4):
-            return wire.ADD_WATCH, path + int32(2 if self.chance(0.05) else self.random.randrange(2))
-        return self.random.choice([wire.CHECK_WATCHES, wire.REMOVE_WATCHES]), path + int32(self.random.randrange(6))
+            return jute.ADD_WATCH, path + int32(2 if self.chance(0.05) else self.random.randrange(2))
+        return self.random.choice([jute.CHECK_WATCHES, jute.REMOVE_WATCHES]), path + int32(self.random.randrange(6))
 
     def set_watches(self) -> Request:
         since = int64(self.zxid - self.random.randrange(30))
-        opcode, kinds = self.random.choice([(wire.SET_WATCHES, 3), (wire.SET_WATCHES2, 5)])
+        opcode, kinds = self.random.choice([(jute.SET_WATCHES, 3), (jute.SET_WATCHES2, 5)])
         # Listed: a restored watch on the configuration always fires.
         lists = [[self.any_path().removesuffix("/config") for _ in range(self.random.randrange(3))] for _ in range(kinds)]
-        return opcode, since + b"".join(wire.vector([buffer(path) for path in paths]) for paths in lists)
+        return opcode, since + b"".join(jute.vector([buffer(path) for path in paths]) for paths in lists)
 
     def authenticate(self) -> Request:
         """One identity for each connection: ZooKeeper lists several in no fixed order."""
         scheme = self.random.choice(["digest", "digest", "digest", "ip"])
-        return wire.AUTH, int32(0) + buffer(scheme) + buffer(SECRETS[self.connection])
+        return jute.AUTH, int32(0) + buffer(scheme) + buffer(SECRETS[self.connection])
 
     def other(self) -> Request:
         return self.random.choice([
-            (wire.SYNC, buffer(self.any_path())),
-            (wire.COUNT_DESCENDANTS, buffer(self.any_path())),
-            (wire.COUNT_DESCENDANTS, buffer(self.top)),
-            (wire.GET_EPHEMERALS, buffer(self.random.choice([self.path(), "/", "", None]))),
-            (wire.WHO_AM_I, b""),
-            (wire.PING, b""),
-            (wire.RECONFIG, buffer(None) * 3 + int64(-1)),
+            (jute.SYNC, buffer(self.any_path())),
+            (jute.COUNT_DESCENDANTS, buffer(self.any_path())),
+            (jute.COUNT_DESCENDANTS, buffer(self.top)),
+            (jute.GET_EPHEMERALS, buffer(self.random.choice([self.path(), "/", "", None]))),
+            (jute.WHO_AM_I, b""),
+            (jute.PING, b""),
+            (jute.RECONFIG, buffer(None) * 3 + int64(-1)),
         ])  # fmt: skip
 
     def fatal(self) -> Request:
         """The server answers these, and closes the connection."""
-        return self.random.choice([(wire.CLOSE_SESSION, b""), (wire.CLOSE_SESSION, b""), (999, b""), (wire.AUTH, int32(0) + buffer("x") + buffer("y"))])
+        return self.random.choice([(jute.CLOSE_SESSION, b""), (jute.CLOSE_SESSION, b""), (999, b""), (jute.AUTH, int32(0) + buffer("x") + buffer("y"))])

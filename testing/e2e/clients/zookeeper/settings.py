@@ -6,7 +6,7 @@ import unittest
 from pathlib import Path
 
 import control
-import wire
+import jute
 from control import althing, wait_until
 from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException, NoAuthError
@@ -27,7 +27,7 @@ def configure(*texts: str, fails: bool = False) -> str:
         return althing("keyspace", "update", "zookeeper", *(f"--from-config={file}" for file in files), fails=fails)
 
 
-def apply(zoo_cfg: str, *others: str) -> wire.Connection:
+def apply(zoo_cfg: str, *others: str) -> jute.Connection:
     """Returns a connection that the change has closed."""
     before = admitted()
     configure(zoo_cfg, *others)
@@ -36,11 +36,11 @@ def apply(zoo_cfg: str, *others: str) -> wire.Connection:
     return before
 
 
-def admitted() -> wire.Connection:
-    attempts: list[wire.Connection] = []
+def admitted() -> jute.Connection:
+    attempts: list[jute.Connection] = []
 
     def attempt() -> bool:
-        attempts[:] = [wire.Connection(HOST, timeout_ms=500_000)]
+        attempts[:] = [jute.Connection(HOST, timeout_ms=500_000)]
         return attempts[0].timeout_ms is not None
 
     wait_until(attempt, "a client is admitted")
@@ -55,7 +55,7 @@ def log_in(user: str, password: str) -> KazooClient:
 
 
 def failed_logins() -> int:
-    return int(dict(line.split("\t") for line in wire.word(HOST, "mntr").splitlines())["zk_auth_failed_count"])
+    return int(dict(line.split("\t") for line in jute.word(HOST, "mntr").splitlines())["zk_auth_failed_count"])
 
 
 def limits_change_while_sessions_go_on() -> None:
@@ -63,11 +63,11 @@ def limits_change_while_sessions_go_on() -> None:
     assert "line 2" in configure("maxSessionTimeout=5000\nmaxClientCnxns=many", fails=True)
     assert "is above" in configure("minSessionTimeout=130000", fails=True)
     first = admitted()
-    second = wire.Connection(HOST, old.session, old.password, timeout_ms=500_000)
+    second = jute.Connection(HOST, old.session, old.password, timeout_ms=500_000)
     assert (old.timeout_ms, second.timeout_ms, second.session) == (40_000, 120_000, old.session)
-    assert wire.Connection(HOST).timeout_ms is None
-    assert first.call(wire.CREATE, wire.create("/large", bytes(2_900_000))).error == 0
-    first.socket.sendall(wire.int32(3_000_001))
+    assert jute.Connection(HOST).timeout_ms is None
+    assert first.call(jute.CREATE, jute.create("/large", bytes(2_900_000))).error == 0
+    first.socket.sendall(jute.int32(3_000_001))
     assert first.receive() is None
 
 
@@ -88,7 +88,7 @@ def a_required_login_survives_a_restart() -> None:
     apply("sessionRequireClientSASLAuth=true")
     control.kill(0)
     control.start(0)
-    assert admitted().call(wire.CREATE, wire.create("/never")).error == SASL_REQUIRED
+    assert admitted().call(jute.CREATE, jute.create("/never")).error == SASL_REQUIRED
     ann = log_in("ann", "a")
     assert ann.get("/anns")[1].version == 3
     ann.stop()

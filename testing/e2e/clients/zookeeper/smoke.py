@@ -6,7 +6,7 @@ import logging
 import threading
 
 import control
-import wire
+import jute
 from kazoo.client import KazooClient, KazooState
 from kazoo.exceptions import ConnectionLoss, NodeExistsError
 from kazoo.retry import KazooRetry
@@ -32,8 +32,8 @@ def create(client: KazooClient, path: str, ephemeral: bool = False) -> None:
 def abandon_a_session() -> bool:
     """Creates an ephemeral node in a session with the shortest timeout, and never uses that again."""
     with contextlib.suppress(OSError):
-        connection = wire.Connection(control.HOSTS[control.leader()], timeout_ms=4_000)
-        connection.send((wire.CREATE, wire.create("/abandoned", flags=1)))
+        connection = jute.Connection(control.HOSTS[control.leader()], timeout_ms=4_000)
+        connection.send((jute.CREATE, jute.create("/abandoned", flags=1)))
         reply = connection.receive()
         return reply is not None and reply.error == 0
     return False

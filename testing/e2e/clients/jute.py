@@ -9,7 +9,7 @@ CREATE, DELETE, EXISTS, GET_DATA, SET_DATA, GET_ACL, SET_ACL, GET_CHILDREN, SYNC
 PING, GET_CHILDREN2, CHECK, MULTI, CREATE2, RECONFIG, CHECK_WATCHES, REMOVE_WATCHES, CREATE_CONTAINER = range(11, 20)
 CREATE_TTL, MULTI_READ, AUTH, SET_WATCHES, SASL, GET_EPHEMERALS, COUNT_DESCENDANTS = 21, 22, 100, 101, 102, 103, 104
 SET_WATCHES2, ADD_WATCH, WHO_AM_I, CLOSE_SESSION = 105, 106, 107, -11
-EVENT_XID, PING_XID = -1, -2
+EVENT_XID, PING_XID, AUTH_XID = -1, -2, -4
 OPEN_ACL = [(31, "world", "anyone")]
 
 
@@ -36,13 +36,21 @@ def acl(entries: Iterable[tuple[int, str, str]]) -> bytes:
     return vector([int32(permissions) + buffer(scheme) + buffer(name) for permissions, scheme, name in entries])
 
 
-def create(path: str, data: bytes | None = b"", flags: int = 0) -> bytes:
-    return buffer(path) + buffer(data) + acl(OPEN_ACL) + int32(flags)
+def create(path: str, data: bytes | None = b"", flags: int = 0, entries: Iterable[tuple[int, str, str]] = OPEN_ACL) -> bytes:
+    return buffer(path) + buffer(data) + acl(entries) + int32(flags)
 
 
 def multi(operations: Iterable[tuple[int, bytes]]) -> bytes:
     parts = [int32(opcode) + b"\0" + int32(-1) + body for opcode, body in operations]
     return b"".join(parts) + int32(-1) + b"\1" + int32(-1)
+
+
+def handshake(session: int = 0, password: bytes = bytes(16), timeout_ms: int = 40_000, zxid: int = 0) -> bytes:
+    return buffer(int32(0) + int64(zxid) + int32(timeout_ms) + int64(session) + buffer(password) + b"\0")
+
+
+def request(opcode: int, body: bytes, xid: int = 1) -> bytes:
+    return buffer(int32(xid) + int32(opcode) + body)
 
 
 class Reader:
@@ -79,8 +87,9 @@ def dial(host: str) -> socket.socket:
     return connection
 
 
-def word(host: str, letters: str) -> str:
+def word(host: str, letters: str, seconds: float = 90) -> str:
     with dial(host) as connection:
+        connection.settimeout(seconds)
         connection.sendall(letters.encode())
         return connection.makefile().read()
 
@@ -93,7 +102,7 @@ class Connection:
         self.stream = self.socket.makefile("rb")
         self.events: list[tuple[int, str, int]] = []
         self.xid = 0
-        self.socket.sendall(buffer(int32(0) + int64(zxid) + int32(timeout_ms) + int64(session) + buffer(password) + b"\0"))
+        self.socket.sendall(handshake(session, password, timeout_ms, zxid))
         self.timeout_ms, self.session, self.password = None, 0, b""
         if (packet := self.packet()) is not None:
             reader = Reader(packet)
@@ -112,7 +121,7 @@ class Connection:
         packets = []
         for opcode, body in requests:
             self.xid += 1
-            packets.append(buffer(int32(PING_XID if opcode == PING else self.xid) + int32(opcode) + body))
+            packets.append(request(opcode, body, PING_XID if opcode == PING else self.xid))
         self.socket.sendall(b"".join(packets))
 
     def receive(self) -> Reply | None:
