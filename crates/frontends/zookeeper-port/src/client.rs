@@ -187,6 +187,9 @@ impl<'a> Client<'a> {
             self.poll_action(cx);
             self.refresh_rights()?;
             self.poll_input(cx)?;
+            if self.handshake.is_some() {
+                self.connection.note_epoch(self.service.store.node().epoch());
+            }
             let (now, was_full) = (self.service.store.now(), !self.connection.wants_input());
             if let Some(action) = self.connection.step(now) {
                 self.pending = Some(self.start(action));

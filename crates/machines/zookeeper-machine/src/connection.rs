@@ -282,6 +282,13 @@ impl Connection {
         is_detached
     }
 
+    /// Takes this member's epoch. While a detached handshake is under way, call it before each [`step`](Connection::step).
+    pub fn note_epoch(&mut self, epoch: u64) {
+        if let Some(it) = self.replica.lock().clients.moves.get_mut(&self.id) {
+            it.note_epoch(epoch);
+        }
+    }
+
     /// Closes the connection, because a proposal has failed or its outcome is unknown.
     pub fn abandon(&mut self) {
         self.replica.lock().clients.abort(self.id, CloseReason::Unavailable);

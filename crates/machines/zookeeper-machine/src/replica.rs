@@ -104,13 +104,13 @@ impl Replica {
     }
 
     /// Takes the encoded commands that the leader has ordered and that are not applied here, without a gap. A slow move is answered
-    /// if it is among them both before and after a renewal.
-    pub fn preview(&self, unapplied: Vec<Bytes>, now: Time) {
+    /// if it is among them both before and after a renewal, in one epoch. Read `epoch` before the commands.
+    pub fn preview(&self, unapplied: Vec<Bytes>, epoch: u64, now: Time) {
         // The others are the log's own commands.
         let commands: Vec<_> =
             unapplied.into_iter().filter_map(|body| Command::from_bytes(body).ok()).collect();
         let shared = &mut *self.lock();
-        shared.clients.preview(&shared.state, &commands, now);
+        shared.clients.preview(&shared.state, &commands, epoch, now);
     }
 
     /// Takes the leader's answer to a renewal. Returns `false` if it is no such answer.

@@ -202,10 +202,12 @@ impl Store {
 
     /// Without the log's entries, a session's move simply waits until it is applied.
     async fn preview_slow_moves(&self) {
-        if self.replica().has_slow_moves(self.now())
-            && let Some(unapplied) = self.handle.unapplied_commands().await
-        {
-            self.replica().preview(unapplied, self.now());
+        if !self.replica().has_slow_moves(self.now()) {
+            return;
+        }
+        let epoch = self.handle.epoch();
+        if let Some(unapplied) = self.handle.unapplied_commands().await {
+            self.replica().preview(unapplied, epoch, self.now());
         }
     }
 }

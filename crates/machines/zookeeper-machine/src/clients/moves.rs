@@ -12,8 +12,8 @@
 //!
 //! The entry may be in the log of a leader that has been replaced. So the client is greeted only if it is still there after a leader has
 //! confirmed its quorum, which a renewal does. That leader may yet fail before the members that elect the next one have the entry. It is
-//! then proposed again, and a write of the old connection may get ahead of it. ZooKeeper's reads after a reconnect can miss such a write
-//! at any time.
+//! then proposed again, and a write of the old connection may get ahead of it. So early reads end with their leader's epoch. ZooKeeper
+//! promises the same: its reads after a reconnect can miss an unanswered write, but not once a new leader has taken over.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -35,6 +35,8 @@ pub(crate) struct Move {
     connect: Connect,
     since: Time,
     stage: Stage,
+    /// The epoch in which it has reached that stage.
+    epoch: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,15 +49,24 @@ enum Stage {
     /// Reads wait, because an unapplied entry before it concerns the session.
     Greeted,
     Reading,
+    /// The leader has changed since the greeting, so reads wait until the entry is applied.
+    Outdated,
 }
 
 impl Move {
     pub(crate) fn new(connect: Connect, since: Time) -> Move {
-        Move { connect, since, stage: Stage::Proposed }
+        Move { connect, since, stage: Stage::Proposed, epoch: 0 }
+    }
+
+    /// The next leader may order the entries differently.
+    pub(crate) fn note_epoch(&mut self, epoch: u64) {
+        if std::mem::replace(&mut self.epoch, epoch) != epoch {
+            self.stage = if self.is_greeted() { Stage::Outdated } else { Stage::Proposed };
+        }
     }
 
     pub(crate) fn is_greeted(&self) -> bool {
-        matches!(self.stage, Stage::Greeted | Stage::Reading)
+        matches!(self.stage, Stage::Greeted | Stage::Reading | Stage::Outdated)
     }
 
     pub(crate) fn may_read(&self) -> bool {
@@ -63,7 +74,7 @@ impl Move {
     }
 
     fn awaits_preview(&self, now: Time) -> bool {
-        !self.may_read() && now >= self.since + SLOW_AFTER
+        !matches!(self.stage, Stage::Reading | Stage::Outdated) && now >= self.since + SLOW_AFTER
     }
 
     fn claim(&self) -> Claim {
@@ -86,7 +97,8 @@ impl Clients {
     }
 
     /// Advances the slow moves, given the unapplied part of the log.
-    pub(crate) fn preview(&mut self, state: &State, commands: &[Command], now: Time) {
+    pub(crate) fn preview(&mut self, state: &State, commands: &[Command], epoch: u64, now: Time) {
+        self.moves.values_mut().for_each(|it| it.note_epoch(epoch));
         let ordered = find_moves(commands);
         let slow = self.moves.iter().filter(|(_, it)| it.awaits_preview(now));
         for connection in slow.map(|(connection, _)| *connection).collect::<Vec<_>>() {
@@ -99,6 +111,7 @@ impl Clients {
         let Some(it) = self.moves.get_mut(&connection) else { return };
         let was_greeted = it.is_greeted();
         it.stage = match (it.stage, may_read.filter(|_| it.is_valid(state))) {
+            (Stage::Outdated, _) => Stage::Outdated,
             (Stage::Renewed | Stage::Greeted | Stage::Reading, Some(true)) => Stage::Reading,
             (Stage::Renewed, Some(false)) | (Stage::Greeted | Stage::Reading, _) => Stage::Greeted,
             (Stage::Proposed | Stage::Ordered, Some(_)) => Stage::Ordered,

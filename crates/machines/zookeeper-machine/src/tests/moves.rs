@@ -9,6 +9,7 @@ use crate::protocol::{ConnectResponse, ErrorCode, Request, Zxid};
 use crate::{Action, Command, EXPIRY_GRACE};
 
 const SLOW: Duration = Duration::from_millis(300);
+const EPOCH: u64 = 1;
 
 fn with_node() -> (Cluster, Client) {
     let mut cluster = Cluster::new();
@@ -39,9 +40,11 @@ fn renew(cluster: &mut Cluster, unapplied: &[&Command]) {
 }
 
 fn preview(cluster: &Cluster, unapplied: &[&Command]) {
-    cluster
-        .replica(1)
-        .preview(unapplied.iter().map(|command| command.to_bytes()).collect(), cluster.now.mono);
+    cluster.replica(1).preview(
+        unapplied.iter().map(|command| command.to_bytes()).collect(),
+        EPOCH,
+        cluster.now.mono,
+    );
 }
 
 fn greeted_early(
@@ -85,6 +88,22 @@ fn reads_wait_for_an_earlier_write_of_the_old_connection() {
 
     cluster.commit(&write).unwrap();
     renew(&mut cluster, &[&connect]);
+    assert_eq!(cluster.call(&mut new, &[])[0].text(), "in flight");
+}
+
+#[test]
+fn no_read_under_a_new_leader_misses_a_write_of_the_old_connection() {
+    let (mut cluster, mut old) = with_node();
+    old.send(&[set("/mine", b"in flight")]);
+    let write = proposal(&cluster, &mut old);
+    let (mut new, connect) = begin_move(&mut cluster, old.session, 0);
+    assert!(greeted_early(&mut cluster, &mut new, &[&connect]).is_some());
+
+    // The next leader has neither entry, and gets the write first.
+    new.connection.note_epoch(EPOCH + 1);
+    assert_eq!(cluster.call(&mut new, &[get("/mine", false), Request::Ping]), [Got::Pong]);
+    cluster.commit(&write).unwrap();
+    cluster.commit(&connect).unwrap();
     assert_eq!(cluster.call(&mut new, &[])[0].text(), "in flight");
 }
 
