@@ -1,6 +1,7 @@
 //! The programs that checks and commands run, and the build that makes each.
 
 use std::path::PathBuf;
+use std::sync::OnceLock;
 
 use crate::command::{self, Profile};
 use crate::needs::Need;
@@ -35,7 +36,7 @@ pub enum Build {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Program {
     pub build: Build,
-    file: &'static str,
+    pub file: &'static str,
 }
 
 pub const ALTHING: Program = Program { build: Build::Development, file: "althing" };
@@ -59,7 +60,15 @@ const TRAINING: Program = Program::harness(dist::TRAINER);
 /// Where the scripts in `testing/e2e/clients` build the workspace of `clients/rust`.
 const CLIENTS_TARGET_DIR: &str = "target/clients";
 
+/// The directory of `check --programs`, in the process of a job.
+pub static GIVEN_DIR: OnceLock<PathBuf> = OnceLock::new();
+
 impl Build {
+    /// Whether `check --programs` may replace it. A row that asks for any other build is about that very build.
+    pub fn can_be_given(self) -> bool {
+        matches!(self, Build::Development | Build::Harness(_) | Build::Simulator | Build::Tuned(_))
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Build::Development => "development",
@@ -141,6 +150,11 @@ impl Program {
 
     /// Where it is once it has been built.
     pub fn path(self) -> PathBuf {
+        if let Some(dir) = GIVEN_DIR.get()
+            && self.build.can_be_given()
+        {
+            return dir.join(self.file);
+        }
         let profile = match self.build {
             Build::Development | Build::Tests | Build::Harness(_) => Profile::Development,
             Build::Simulator | Build::Tuned(_) => Profile::Tuning,

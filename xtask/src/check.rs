@@ -18,11 +18,13 @@ mod runner;
 pub mod table;
 
 use std::io::Write;
+use std::path::{self, PathBuf};
 
 use anyhow::ensure;
 use clap::{ArgGroup, Args};
 
 use self::change::Change;
+use self::code::Code;
 use self::history::History;
 pub use self::jobs::execute;
 use self::results::Results;
@@ -49,6 +51,12 @@ pub struct CheckArgs {
     /// Repeat what failed or was not run; with a selection, leave out what passed when it last ran
     #[arg(long)]
     again: bool,
+    /// Build nothing, and run the named checks on the althing, e2e and other programs in this directory
+    #[arg(long, value_name = "DIR", requires = "commit", conflicts_with_all = ["changed", "gate", "full", "stalest"])]
+    programs: Option<PathBuf>,
+    /// The commit that those programs were built from
+    #[arg(long, requires = "programs")]
+    commit: Option<String>,
     /// Run nothing, and show the selected checks [default: all]
     #[arg(long)]
     list: bool,
@@ -60,7 +68,7 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<()> {
     let change = args.changed.as_ref().map(|base| Change::since(base.as_deref())).transpose()?;
     let up_to = |tier| TABLE.iter().filter(|row| row.tier <= tier).map(Row::whole).collect();
     // The checks of a change and the gate leave the checkout as it is.
-    let history = if change.is_some() || args.gate { None } else { Some(History::load()?) };
+    let history = if change.is_some() || args.gate { None } else { Some(History::load(tested_code(args)?)?) };
     let mut selection = match (&change, history.as_ref().zip(args.stalest)) {
         (Some(change), _) => change.selection(),
         (_, Some((history, minutes))) => {
@@ -85,13 +93,23 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<()> {
             .iter()
             .try_for_each(|selected| writeln!(std::io::stdout(), "{selected}"))
             .map_err(Into::into)
+    } else if let Some(dir) = &args.programs {
+        runner::run(jobs::plan_on_given(selection, dir)?, history, Some(path::absolute(dir)?))
     } else {
-        runner::run(jobs::plan(selection), history)
+        runner::run(jobs::plan(selection), history, None)
     };
     if let Some(change) = change {
         change.print_left_out();
     }
     outcome
+}
+
+fn tested_code(args: &CheckArgs) -> anyhow::Result<Code> {
+    let checkout = Code::checked_out()?;
+    Ok(match &args.commit {
+        Some(commit) => checkout.with_programs_of(Code::at(commit)?),
+        None => checkout,
+    })
 }
 
 fn named(names: &[String]) -> anyhow::Result<Vec<Selected>> {

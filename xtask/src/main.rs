@@ -43,7 +43,12 @@ enum Task {
     Check(check::CheckArgs),
     /// One row or build of `check`, which starts a process for each
     #[command(hide = true)]
-    Job { name: String, scope: Vec<String> },
+    Job {
+        name: String,
+        #[arg(long)]
+        programs: Option<PathBuf>,
+        scope: Vec<String>,
+    },
     /// Run other projects' suites, the campaigns and the benchmarks on the package's binary, and write the results into the manual
     Evidence(evidence::EvidenceArgs),
     /// Make the profile-guided build, and write a tarball, a .deb, a container image and their checksums to target/package
@@ -126,12 +131,12 @@ fn main() -> ExitCode {
 fn run(task: Task) -> anyhow::Result<ExitCode> {
     match task {
         Task::Check(args) => check::run(&args),
-        Task::Job { name, scope } => return check::execute(&name, scope),
+        Task::Job { name, programs, scope } => return check::execute(&name, programs, scope),
         Task::Evidence(args) => evidence::run(&args),
         Task::Notices { dir } => package::notices::write(&dir),
         Task::Package { binary } => {
             package::run(binary)?;
-            println!("\n{}", check::history::History::load()?.summary());
+            println!("\n{}", check::history::History::load(check::code::Code::checked_out()?)?.summary());
             Ok(())
         }
         Task::Web => web::update(),

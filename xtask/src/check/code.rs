@@ -54,6 +54,18 @@ impl Code {
         Code::of(files)
     }
 
+    /// What is tested if the programs were built from `built`, and the scripts and pages that they read are those of `self`.
+    pub fn with_programs_of(self, built: Code) -> Code {
+        let is_compiled = |file: &File| {
+            file.path.starts_with("crates/")
+                || [".rs", ".toml", ".lock"].iter().any(|it| file.path.ends_with(it))
+        };
+        let mut files: Vec<File> = built.0.into_iter().filter(is_compiled).collect();
+        files.extend(self.0.into_iter().filter(|file| !is_compiled(file)));
+        files.sort_by(|a, b| a.path.cmp(&b.path));
+        Code(files)
+    }
+
     /// From paths and the hashes of their contents.
     pub(super) fn of(mut files: Vec<(String, String)>) -> anyhow::Result<Code> {
         let workspace = workspace::crates()?;
@@ -83,6 +95,17 @@ impl Code {
 mod tests {
     use super::*;
     use crate::check::row::full;
+
+    #[test]
+    fn given_programs_test_the_sources_of_their_commit_with_the_scripts_of_the_checkout() {
+        let row = full("new", 1).guards("raft ops/helm");
+        let code = |source: &str, script: &str| {
+            let files = [("crates/consensus/raft/src/lib.rs", source), ("ops/helm/values.yaml", script)];
+            Code::of(files.map(|(path, blob)| (path.to_owned(), blob.to_owned())).into()).unwrap()
+        };
+        let tested = code("new", "new").with_programs_of(code("old", "old"));
+        assert_eq!(tested.fingerprint(&row), code("old", "new").fingerprint(&row));
+    }
 
     #[test]
     fn a_fingerprint_changes_with_the_guarded_code_and_with_nothing_else() {

@@ -43,11 +43,11 @@ enum Staleness<'a> {
 
 impl History {
     /// # Errors
-    /// The file or the checkout cannot be read.
-    pub fn load() -> anyhow::Result<History> {
+    /// The file cannot be read.
+    pub fn load(code: Code) -> anyhow::Result<History> {
         let read = || anyhow::Ok(serde_json::from_slice(&fs::read(root().join(FILE))?)?);
         let runs = read().with_context(|| format!("cannot read {FILE}"))?;
-        Ok(History { runs, code: Code::checked_out()? })
+        Ok(History { runs, code })
     }
 
     /// Saves the result of a whole row of the full tier, and ignores any other.

@@ -1,13 +1,14 @@
 //! The jobs of a run, which are its rows and their builds, and when each may start.
 
 use std::cmp::Reverse;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 
 use super::row::{Selected, Sharing};
 use super::table::TABLE;
-use crate::builds::Build;
+use crate::builds::{Build, GIVEN_DIR, Program};
 use crate::needs;
 
 /// The exit code of a job whose needs are not met. The last line of its output says why.
@@ -58,6 +59,30 @@ pub fn plan(mut selection: Vec<Selected>) -> Vec<Job> {
     jobs
 }
 
+/// The jobs without their builds, whose programs are in `dir`.
+///
+/// # Errors
+/// A row would test other code than those programs, or one is missing.
+pub fn plan_on_given(selection: Vec<Selected>, dir: &Path) -> anyhow::Result<Vec<Job>> {
+    for selected in &selection {
+        let row = selected.row;
+        let builds = selected.builds();
+        let compiles = row.commands().any(|command| command.starts_with("cargo "));
+        let is_given = !builds.is_empty() && builds.into_iter().all(Build::can_be_given);
+        ensure!(
+            is_given && !compiles,
+            "{} needs the sources or a build of its own: run it without --programs",
+            row.name
+        );
+        for program in row.commands().flat_map(str::split_whitespace).filter_map(Program::named) {
+            ensure!(dir.join(program.file).is_file(), "{} has no program {}", dir.display(), program.file);
+        }
+    }
+    let mut jobs = plan(selection);
+    jobs.retain(|job| TABLE.iter().any(|row| row.name == job.name));
+    Ok(jobs)
+}
+
 pub fn name_of(build: Build) -> String {
     format!("build/{}", build.name())
 }
@@ -104,7 +129,10 @@ impl Job {
 ///
 /// # Errors
 /// The job fails.
-pub fn execute(name: &str, scope: Vec<String>) -> anyhow::Result<ExitCode> {
+pub fn execute(name: &str, programs: Option<PathBuf>, scope: Vec<String>) -> anyhow::Result<ExitCode> {
+    if let Some(dir) = programs {
+        GIVEN_DIR.set(dir).expect("a process does one job");
+    }
     if let Some(row) = TABLE.iter().find(|row| row.name == name) {
         if let Err(error) = row.provide_needs() {
             return Ok(not_run(&error));
@@ -171,6 +199,17 @@ mod tests {
     #[test]
     fn suites_with_fixed_ports_take_turns() {
         assert_eq!(rounds(&["settings", "bad-input"]).len(), 3);
+    }
+
+    #[test]
+    fn given_programs_run_only_the_rows_that_need_nothing_else() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("e2e"), "").unwrap();
+        let plan = |name: &str| plan_on_given(named(&[name.to_owned()]).unwrap(), dir.path());
+        assert_eq!(plan("members").unwrap().len(), 1);
+        for name in ["limits/redis", "seeds/eventual", "lint/shell", "cluster/mirror"] {
+            assert!(plan(name).is_err(), "{name}");
+        }
     }
 
     #[test]

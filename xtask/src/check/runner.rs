@@ -29,6 +29,8 @@ const TAIL_LINES: usize = 150;
 struct Runner {
     /// A copy of this program, because a build may replace the original.
     program: PathBuf,
+    /// Of `--programs`.
+    given_dir: Option<PathBuf>,
     lanes: usize,
     total: usize,
     waiting: Vec<Job>,
@@ -54,11 +56,11 @@ struct Running {
 ///
 /// # Errors
 /// A job failed or was not run, or another run uses the same target directory.
-pub fn run(jobs: Vec<Job>, history: Option<History>) -> anyhow::Result<()> {
+pub fn run(jobs: Vec<Job>, history: Option<History>, given_dir: Option<PathBuf>) -> anyhow::Result<()> {
     fs::create_dir_all(results::dir())?;
     let lock = File::create(results::dir().join("lock"))?;
     lock.try_lock().context("another `cargo xtask check` is running, and would share this one's ports")?;
-    let mut runner = Runner::new(jobs, history)?;
+    let mut runner = Runner::new(jobs, history, given_dir)?;
     println!("The logs are in {}.", results::dir().display());
     while runner.finished.len() < runner.total {
         while let Some(job) = runner.take_next() {
@@ -76,7 +78,7 @@ pub fn run(jobs: Vec<Job>, history: Option<History>) -> anyhow::Result<()> {
 }
 
 impl Runner {
-    fn new(jobs: Vec<Job>, history: Option<History>) -> anyhow::Result<Runner> {
+    fn new(jobs: Vec<Job>, history: Option<History>, given_dir: Option<PathBuf>) -> anyhow::Result<Runner> {
         let program = results::dir().join("xtask");
         fs::copy(env::current_exe()?, &program).with_context(|| {
             format!("cannot write {}; does a job of an earlier run go on?", program.display())
@@ -88,6 +90,7 @@ impl Runner {
         saved.save()?;
         Ok(Runner {
             program,
+            given_dir,
             lanes: thread::available_parallelism()?.get().min(LANES_MAX),
             total: jobs.len(),
             waiting: jobs,
@@ -114,7 +117,11 @@ impl Runner {
         let mut others = self.waiting.iter().chain(self.running.iter().map(|it| &it.job));
         let niceness = if others.any(|other| job.yields_to(other)) { "19" } else { "0" };
         let mut command = Command::new("nice");
-        command.args(["-n", niceness]).arg(&self.program).args(["job", &job.name, "--"]).args(&job.scope);
+        command.args(["-n", niceness]).arg(&self.program).args(["job", &job.name]);
+        if let Some(dir) = &self.given_dir {
+            command.arg("--programs").arg(dir);
+        }
+        command.arg("--").args(&job.scope);
 
         let is_free = |lane: &usize| self.running.iter().all(|it| it.lane != Some(*lane));
         let lane = (0..self.lanes).find(is_free).filter(|_| job.sharing <= Sharing::Lane);
