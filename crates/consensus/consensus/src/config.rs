@@ -40,6 +40,8 @@ pub struct Config {
     pub retained_entries: u64,
     /// The most bytes of entries kept below a checkpoint. The stricter of this limit and `retained_entries` applies.
     pub retained_bytes: u64,
+    /// A leader also keeps the entries that a peer lacks, within `retained_bytes`, until that peer has been silent for this long.
+    pub stall_grace: Duration,
     /// A peer that needs compacted entries is sent a checkpoint, in chunks. This is the most unacknowledged chunks in flight to one peer.
     pub chunks_inflight_max: u64,
     /// Enables lease reads, and bounds the error in each replica's clock rate, in parts per million. It must be the same at every
@@ -61,6 +63,9 @@ pub struct Config {
     /// quorum until the others have answered one of its reads without it, and it is repaired after that. The driver must also set
     /// [`Recovered::tail_damaged`](crate::Recovered::tail_damaged), and do both at every start until the role is no longer `Recovering`.
     pub has_old_disk: bool,
+    /// Whether an operator lets this replica vote on an old copy of its disk, which can lose committed entries. It gives up the repair
+    /// that an earlier start has begun. Damage that this start finds is still repaired.
+    pub trusts_old_disk: bool,
     /// A leader hands over to a caught-up voter with a higher priority. A replica with priority 0 never leads.
     pub priority: u64,
     /// A learner can be promoted to voter only if it lags by at most this many entries.
@@ -101,6 +106,7 @@ impl Config {
             checkpoint_bytes: 64 * MIB,
             retained_entries: 5_000,
             retained_bytes: 64 * MIB,
+            stall_grace: Duration::ZERO,
             chunks_inflight_max: 4,
             lease_drift_ppm: None,
             lease_serves_followers: false,
@@ -108,6 +114,7 @@ impl Config {
             stamps_may_go_back: false,
             readmits_new_disks: false,
             has_old_disk: false,
+            trusts_old_disk: false,
             priority: 1,
             promotion_lag_max: 1_000,
             keys: Keys::simulated(id),

@@ -243,7 +243,7 @@ impl Replica {
             Request::Reconfigure { token, changes } => self.on_reconfigure(now, token, changes, out),
             Request::TransferLeadership { token, to } => self.on_transfer_leadership(now, token, to, out),
             Request::Applied { upto } => self.on_applied(upto, out),
-            Request::CheckpointDurable { at } => self.on_checkpoint_durable(at),
+            Request::CheckpointDurable { at } => self.on_checkpoint_durable(now.mono, at),
             Request::ReleaseLog => self.on_release_log(),
             Request::RetainForPeers(bytes) => self.lag_bytes_max = bytes,
             Request::ReleaseCache => self.evict_applied(0),

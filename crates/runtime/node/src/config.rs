@@ -32,6 +32,8 @@ pub struct Config {
     pub storage: Storage,
     /// Encrypts what is kept in a directory; data with another of these keys, or with none, is rewritten at the start.
     pub encryption: Option<Keyring>,
+    /// Whether a replica votes at once although its disk was found to be an old copy. That can lose acknowledged writes.
+    pub trusts_old_disk: bool,
     /// The URLs to listen on for peers: `http://host:port`, or `https://host:port` for TLS.
     pub listen_peers: Vec<String>,
     /// Whether other sockets may listen on the same ports (etcd's `--socket-reuse-port`).
@@ -55,6 +57,9 @@ pub struct Config {
     pub checkpoint_entries: u64,
     /// Entries kept below a checkpoint for peers that are behind (etcd's `--snapshot-catchup-entries`).
     pub retained_entries: u64,
+    /// How long the leader keeps the log for a peer that has stalled. A checkpoint holds neither replies nor published messages, so a
+    /// member that installs one fails its writes in flight, and disconnects its blocked clients and subscribers.
+    pub stall_grace: Duration,
     /// The largest size of a segment file of the log, in bytes.
     pub log_segment_bytes: u64,
     /// How fast the log and the state are each read again in the background to find damage, in bytes a second; 0: not at all.
@@ -137,6 +142,9 @@ knob! {
     /// An operator who retains fewer entries than the default wants a short log.
     const LONG_TAIL_ENTRIES: u64 = RETAINED_ENTRIES, simulated: 1..=20;
 
+    /// A member that is stalled for longer sends its waiting clients away in any case.
+    const STALL_GRACE: Duration = Duration::from_secs(5), simulated: Duration::ZERO..=Duration::from_millis(200);
+
     const LOG_SEGMENT_BYTES: u64 = storage::LogOptions::SEGMENT_BYTES, simulated: 32 << 10..=256 << 10;
 }
 
@@ -164,6 +172,7 @@ impl Config {
             encryption: None,
             listen_peers: urls,
             reuse_port: false,
+            trusts_old_disk: false,
             peer_tls: None,
             client_urls: Vec::new(),
             heartbeat_interval: Duration::from_millis(100),
@@ -173,6 +182,7 @@ impl Config {
             groups_quiesce: true,
             checkpoint_entries: 10_000,
             retained_entries: RETAINED_ENTRIES,
+            stall_grace: STALL_GRACE.get(),
             log_segment_bytes: LOG_SEGMENT_BYTES.get(),
             scrub_bytes_per_second: SCRUB_BYTES_PER_SECOND,
             audit_entries: AUDIT_ENTRIES.get(),

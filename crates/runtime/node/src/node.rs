@@ -228,7 +228,9 @@ fn launch<P: Driven>(
     let mut disk = recovered::<P>(recovery, state.applied, members.membership.clone(), &log_path)?;
     let mut core_config = core_config(config, &identity, keys.clone());
     core_config.buggify = buggify.clone();
-    core_config.has_old_disk = has_old_disk && old_disk::must_abstain(&members.membership, id);
+    core_config.trusts_old_disk = has_old_disk && config.trusts_old_disk;
+    core_config.has_old_disk =
+        has_old_disk && !config.trusts_old_disk && old_disk::must_abstain(&members.membership, id);
     disk.tail_damaged |= core_config.has_old_disk;
     core_config.entry_bytes_max = state.entry_bytes_max.unwrap_or(core_config.entry_bytes_max);
     let memory_log = (config.durability == Durability::None)
@@ -465,6 +467,7 @@ fn core_config(config: &Config, identity: &MemberIdentity, keys: Option<Keys>) -
     core.quiesce_after = config.quiesce_after;
     core.checkpoint_entries = config.checkpoint_entries;
     core.retained_entries = config.retained_entries;
+    core.stall_grace = config.stall_grace;
     core.cache_bytes_max = budget::memory::fixed_cache_bytes();
     core.append_bytes_max = scaled_to_memory(core.append_bytes_max);
     core.inflight_bytes_max = replication_share_of(core.inflight_bytes_max).max(core.append_bytes_max);

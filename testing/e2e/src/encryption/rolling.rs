@@ -28,6 +28,8 @@ const FLAGS: [&str; 2] = ["--snapshot-count=50", "--snapshot-catchup-entries=10"
 
 /// How long a member stays away, and how long the cluster serves before the next one goes.
 const PAUSE: Duration = Duration::from_secs(1);
+/// The first member stays away until the leader has stopped keeping the log for it.
+const LONG_ABSENCE: Duration = Duration::from_secs(8);
 
 pub fn run(althing: &Althing, released: Option<&Path>) -> anyhow::Result<()> {
     let mut members = Members::prepare(althing, 3, false, &FLAGS)?;
@@ -44,7 +46,7 @@ pub fn run(althing: &Althing, released: Option<&Path>) -> anyhow::Result<()> {
             if letters != "b" {
                 interrupted += kill_conversions(&mut members, member, letters)?;
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(if member == 0 { LONG_ABSENCE } else { PAUSE });
             members.spawn(member, letters)?;
             members.wait_until_converted(member, letters)?;
             std::thread::sleep(PAUSE);

@@ -12,7 +12,7 @@
 //! ```
 
 use consensus::{Event, Out, WriteSeq};
-use types::{NodeId, Slot, assert_invariant, buggify, planted};
+use types::{NodeId, Slot, Time, assert_invariant, buggify, planted};
 
 use super::Replica;
 use super::progress::Flow;
@@ -158,15 +158,15 @@ impl Replica {
     }
 
     /// Records that the state machine is durable up to `at`, which allows compaction.
-    pub(crate) fn on_checkpoint_durable(&mut self, at: Slot) {
+    pub(crate) fn on_checkpoint_durable(&mut self, now: Time, at: Slot) {
         let at = at.min(self.applied);
         self.checkpoint = self.checkpoint.max(at);
         self.checkpoint_asked.take_if(|asked| *asked <= at);
-        self.compact();
+        self.compact(now);
     }
 
     /// Deletes the log up to the checkpoint, but keeps a tail, so that a slightly lagging peer can catch up without a checkpoint.
-    fn compact(&mut self) {
+    fn compact(&mut self, now: Time) {
         if buggify!(self.config.buggify, "replica.compact.later") {
             return;
         }
@@ -177,23 +177,28 @@ impl Replica {
         };
         let by_count = Slot(self.checkpoint.0.saturating_sub(retained));
         let by_bytes = self.log.lowest_within(self.checkpoint, self.config.retained_bytes);
-        self.compact_to(by_count.max(by_bytes), self.lagging_slot());
+        self.compact_to(by_count.max(by_bytes), self.lagging_slot(now));
     }
 
     /// The lowest slot after which a peer may need entries, within `lag_bytes_max`. Nothing is kept for a peer that lacks more.
+    /// During its `stall_grace`, a peer may lack `retained_bytes`.
     ///
     /// A follower keeps entries for absent peers too, because it may lead when they return. It does not know where their logs end, and
     /// neither does a leader that has not heard from them. Both keep all that the limit allows.
-    fn lagging_slot(&self) -> Option<Slot> {
-        if self.lag_bytes_max == 0 {
-            return None;
-        }
-        let lowest = self.log.lowest_within(self.log.last(), self.lag_bytes_max);
-        let Some(leading) = &self.leading else { return (!self.absent.is_empty()).then_some(lowest) };
-        let needed = leading.progress.values().filter_map(|progress| match progress.flow {
-            Flow::Checkpoint(_) => None,
-            _ if progress.matched == Slot::ZERO => Some(lowest),
-            _ => (progress.matched >= lowest).then_some(progress.matched),
+    fn lagging_slot(&self, now: Time) -> Option<Slot> {
+        let within = |bytes: u64| (bytes > 0).then(|| self.log.lowest_within(self.log.last(), bytes));
+        let Some(leading) = &self.leading else {
+            return within(if self.absent.is_empty() { 0 } else { self.lag_bytes_max });
+        };
+        let needed = leading.progress.values().filter_map(|progress| {
+            let has_grace = now.since(progress.contact) < self.config.stall_grace;
+            let grace_bytes = if has_grace { self.config.retained_bytes } else { 0 };
+            let lowest = within(self.lag_bytes_max.max(grace_bytes))?;
+            match progress.flow {
+                Flow::Checkpoint(_) => None,
+                _ if progress.matched == Slot::ZERO => Some(lowest),
+                _ => (progress.matched >= lowest).then_some(progress.matched),
+            }
         });
         needed.min()
     }

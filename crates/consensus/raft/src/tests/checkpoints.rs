@@ -89,6 +89,23 @@ fn the_log_is_not_kept_for_a_peer_that_lacks_too_much_or_when_space_is_wanted() 
 }
 
 #[test]
+fn the_log_is_kept_for_a_silent_peer_until_its_grace_ends() {
+    let grace = Duration::from_secs(5);
+    let mut cluster = Cluster::with(3, |config| {
+        config.checkpoint_entries = 10;
+        config.retained_entries = 4;
+        config.stall_grace = grace;
+    });
+    cluster.elect(1);
+    cluster.isolate(3);
+    propose_many(&mut cluster, 25);
+    assert_eq!(cluster.raft(1).status().first, Slot(2));
+    cluster.run_for(grace);
+    propose_many(&mut cluster, 10);
+    assert_eq!(cluster.raft(1).status().first, Slot(27));
+}
+
+#[test]
 fn compaction_by_size_keeps_fewer_entries() {
     let mut cluster = Cluster::with(1, |config| {
         config.checkpoint_bytes = 10_000;

@@ -299,7 +299,8 @@ async fn lease_holder(nodes: &[ToyNode]) -> usize {
 
 /// Members that take a checkpoint as early as they can, and keep little of the log.
 fn compacting(directory: &Path, count: usize) -> Vec<Config> {
-    let compacting = |config| Config { checkpoint_entries: 5, retained_entries: 1, ..config };
+    let compacting =
+        |config| Config { checkpoint_entries: 5, retained_entries: 1, stall_grace: Duration::ZERO, ..config };
     configs(directory, count).into_iter().map(compacting).collect()
 }
 

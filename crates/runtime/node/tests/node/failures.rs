@@ -100,6 +100,7 @@ async fn a_follower_that_is_far_behind_gets_a_checkpoint() {
     for config in &mut cluster.configs {
         config.checkpoint_entries = 50;
         config.retained_entries = 10;
+        config.stall_grace = Duration::ZERO;
     }
     for index in 0..3 {
         cluster.start(index);

@@ -188,6 +188,7 @@ fn compacting(size: usize) -> TestCluster {
     let mut cluster = TestCluster::new(size);
     for config in &mut cluster.configs {
         (config.checkpoint_entries, config.retained_entries) = (30, 5);
+        config.stall_grace = Duration::ZERO;
     }
     cluster
 }
