@@ -3,7 +3,7 @@
 //! From cluster version 5, their records are in packs. An assigned id contains the time bucket of its pack. For a client's own
 //! id, a row points to the pack.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,8 +12,10 @@ use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Store, ops};
 use sim_hooks::knob;
+use tokio::time::Instant;
 use types::ColdSort;
 
+use crate::api::failover;
 use crate::pack::{Pack, time_bucket_of};
 use crate::record::Record;
 use crate::record_writer::End;
@@ -195,10 +197,19 @@ fn read(index_row: &KeyValue) -> Result<Listing, ApiError> {
 /// Never returns.
 pub async fn expire(store: &Store, retention: Duration) {
     let mut reported = BTreeSet::new();
+    let mut revisions = VecDeque::new();
+    let mut old_revision = 0;
     loop {
+        revisions.push_back((Instant::now(), store.revision()));
         tokio::time::sleep(EXPIRE_EVERY.get().min(retention)).await;
+        while let Some(&(seen_at, revision)) = revisions.front()
+            && seen_at.elapsed() >= failover::kept_for(retention)
+        {
+            old_revision = revision;
+            revisions.pop_front();
+        }
         let cutoff = rows::since_1970().saturating_sub(retention);
-        if let Err(error) = remove_before(store, cutoff, &mut reported).await {
+        if let Err(error) = remove_before(store, cutoff, old_revision, &mut reported).await {
             tracing::warn!("cannot remove expired transaction records: {error}");
         }
     }
@@ -210,6 +221,7 @@ pub async fn expire(store: &Store, retention: Duration) {
 async fn remove_before(
     store: &Store,
     cutoff: Duration,
+    revision_max: Revision,
     reported: &mut BTreeSet<Bytes>,
 ) -> Result<(), ApiError> {
     let range_end = format!("{}{}", rows::INDEX, rows::index_entry(cutoff, 0)).into();
@@ -217,7 +229,7 @@ async fn remove_before(
         RangeRequest { range_end, limit: INDEX_ROWS_PER_READ.get(), ..ops::key_range(rows::INDEX) };
     loop {
         let (_, expired) = store.range_local(&request)?;
-        for row in &expired.kvs {
+        for row in expired.kvs.iter().filter(|row| row.mod_revision <= revision_max) {
             match read(row) {
                 Ok(listing) => drop(store.txn(removal(row, &listing)).await?),
                 Err(error) if reported.insert(row.key.clone()) => {
@@ -276,7 +288,14 @@ mod tests {
         store.write(vec![ops::put(pack.key, pack.value.slice(..40))]).await.unwrap();
         assert!(find(&store, &records[1].id).is_err(), "a missing record would mean abort");
 
-        remove_before(&store, rows::since_1970() + EXPIRE_EVERY.get(), &mut BTreeSet::new()).await.unwrap();
+        remove_before(
+            &store,
+            rows::since_1970() + EXPIRE_EVERY.get(),
+            store.revision(),
+            &mut BTreeSet::new(),
+        )
+        .await
+        .unwrap();
         assert_eq!(store.list("coordinator/").await.unwrap().1, []);
     }
 
@@ -292,7 +311,14 @@ mod tests {
         assert_eq!(visit_newest(&store, rows::INDEX, Duration::ZERO, 0, 100, |_| listed += 1).unwrap(), 1);
         assert_eq!(listed, 2);
 
-        remove_before(&store, rows::since_1970() + EXPIRE_EVERY.get(), &mut BTreeSet::new()).await.unwrap();
+        remove_before(
+            &store,
+            rows::since_1970() + EXPIRE_EVERY.get(),
+            store.revision(),
+            &mut BTreeSet::new(),
+        )
+        .await
+        .unwrap();
         let left = store.list("coordinator/").await.unwrap().1;
         assert_eq!(Vec::from_iter(left.into_iter().map(|row| row.key)), [damaged]);
     }

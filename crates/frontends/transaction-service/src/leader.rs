@@ -107,7 +107,7 @@ impl Leader {
             () = write_loop.run(appender) => {}
             () = outbox::save_cursors(&term) => {}
             () = outbox::release_drained(&term) => {}
-            () = term.panicked.notified() => {}
+            () = term.panicked.notified() => term.set_failed(),
             () = close_before_hand_over(&term) => {}
             () = recovery::scan_repeatedly(&term) => {}
             () = finished::expire(store, self.retention) => {}

@@ -12,8 +12,11 @@ use service_kit::{ApiError, Host, Identity, Route, StoreError, json};
 use serving::http::Body;
 use serving::prometheus::{Collector, Text};
 use serving::routes::{Access, Methods, Outcome, handler};
+use sim_hooks::reached;
+use tokio::time::Instant;
 use trace_spans::Span;
 
+use crate::api::failover::{self, FollowUp};
 use crate::api::message::{Call, FORWARD, Head, Reply, unknown_outcome};
 use crate::api::openapi;
 use crate::leader::Leader;
@@ -165,7 +168,30 @@ impl Coordinator {
         let lacks_leader = |error: &ApiError| {
             error.status == StatusCode::SERVICE_UNAVAILABLE && !self.leader.host.shutdown().is_requested()
         };
-        timing::retry_until(LEADER_WAIT, LEADER_RETRY_DELAY, || self.ask_leader(&call), lacks_leader).await
+        let arrived = Instant::now();
+        let reply =
+            timing::retry_until(LEADER_WAIT, LEADER_RETRY_DELAY, || self.ask_leader(&call), lacks_leader)
+                .await?;
+        if !reply.is_leader_lost() {
+            return Ok(reply);
+        }
+        Ok(Box::pin(self.ask_next_leader(&call, arrived)).await.unwrap_or(reply))
+    }
+
+    /// Finds out what became of a request whose leader was lost. `None` if that stays unknown.
+    async fn ask_next_leader(&self, lost: &Call, arrived: Instant) -> Option<Reply> {
+        let FollowUp { call, conclusive } = failover::follow_up(lost)?;
+        while arrived.elapsed() < failover::window(self.leader.retention)
+            && !self.leader.host.shutdown().is_requested()
+        {
+            let reply = self.ask_leader(&call).await.unwrap_or_else(Reply::from);
+            if !reply.is_leader_lost() && reply.status() != StatusCode::SERVICE_UNAVAILABLE {
+                reached!("the next leader answers for a lost one");
+                return conclusive.contains(&reply.status()).then_some(reply);
+            }
+            tokio::time::sleep(LEADER_RETRY_DELAY).await;
+        }
+        None
     }
 
     async fn ask_leader(&self, call: &Call) -> Result<Reply, ApiError> {
@@ -175,7 +201,7 @@ impl Coordinator {
         let host = &self.leader.host;
         match host.call_leader(&host.system()?, &FORWARD, call, api::ANSWER_TIMEOUT + LEADER_WAIT).await {
             Ok(reply) => Ok(reply),
-            Err(StoreError::Unknown) => Err(unknown_outcome("the leader changed or did not answer")),
+            Err(StoreError::Unknown) => Ok(Reply::leader_lost()),
             Err(error) => Err(error.into()),
         }
     }

@@ -41,6 +41,8 @@ pub struct Term {
     pub metrics: Arc<Metrics>,
     /// Notified when one of its tasks has panicked, or a request has broken an invariant. The next epoch then takes over from the durable records.
     pub panicked: Arc<Notify>,
+    /// Whether a panic has ended the epoch.
+    has_failed: AtomicBool,
     pub ancestry: Ancestry,
     /// How long finished transactions are remembered.
     pub retention: Duration,
@@ -118,6 +120,7 @@ impl Term {
             retention: leader.retention,
             process_started: leader.started,
             panicked: Arc::default(),
+            has_failed: AtomicBool::new(false),
             fence,
             last_sequence: AtomicU64::new(0),
             is_closing: AtomicBool::new(false),
@@ -338,6 +341,14 @@ impl Term {
             })
             .map(|it| it.age())
             .max()
+    }
+
+    pub fn set_failed(&self) {
+        self.has_failed.store(true, Ordering::Relaxed);
+    }
+
+    pub fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::Relaxed)
     }
 
     pub fn close(&self) {

@@ -19,12 +19,13 @@ pub const FORWARD: Method<Call, Reply> = Method::new(
 );
 
 /// A request whose sender has been identified.
+#[derive(Clone)]
 pub struct Call {
     pub head: Head,
     pub body: Bytes,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Head {
     pub method: String,
     /// After `/althing/v1/`.
@@ -87,6 +88,19 @@ impl Reply {
 
     pub fn ok(value: &impl Serialize) -> Reply {
         Reply::new(StatusCode::OK, value)
+    }
+
+    /// The leader took the request, and was lost before it answered.
+    pub fn leader_lost() -> Reply {
+        unknown_outcome("the leader changed or did not answer").into()
+    }
+
+    pub fn is_leader_lost(&self) -> bool {
+        self.status == StatusCode::GATEWAY_TIMEOUT && self.body == Reply::leader_lost().body
+    }
+
+    pub fn status(&self) -> StatusCode {
+        self.status
     }
 
     /// The status in two bytes, then the body.

@@ -1,6 +1,7 @@
 //! Routes a request on the leader.
 
 mod enlist;
+pub mod failover;
 mod fingerprint;
 mod inspect;
 mod join;
@@ -33,14 +34,16 @@ use crate::term::Term;
 pub const ANSWER_TIMEOUT: Duration = TIMEOUT_MAX.saturating_add(Duration::from_secs(15));
 
 pub async fn answer(term: &Arc<Term>, call: &Call) -> Reply {
+    let failed = || unknown_outcome("the coordinator has failed, and starts again");
     let handler = pin!(route(term, call));
     let result = tokio::select! {
         biased;
         handled = panics::catch_broken_invariant(handler) => handled.unwrap_or_else(|_| {
             term.panicked.notify_one();
-            Err(unknown_outcome("the coordinator has failed, and starts again"))
+            Err(failed())
         }),
-        () = term.ended() => Err(unknown_outcome("the leader changed")),
+        // A request that may have caused the failure is not passed to the next epoch.
+        () = term.ended() => if term.has_failed() { Err(failed()) } else { Ok(Reply::leader_lost()) },
         () = tokio::time::sleep(ANSWER_TIMEOUT) => Err(unknown_outcome("the decision cannot be written")),
     };
     result.unwrap_or_else(Reply::from)
