@@ -69,7 +69,7 @@ fn names_that_every_pending_entry_repeats_are_short() {
 fn an_element_that_no_snapshot_could_send_is_not_restored() {
     let list_of_one = |len: usize| {
         let body = [&[1, 1, 0x80][..], &(len as u32).to_be_bytes(), &vec![0; len]].concat();
-        rdb::restore_value(&body).map(drop)
+        rdb::restore_value(&body, u64::MAX).map(drop)
     };
     assert_eq!(list_of_one(ELEMENT_BYTES_MAX), Ok(()));
     assert!(matches!(list_of_one(ELEMENT_BYTES_MAX + 1), Err(RdbError::OverLimit(_))));

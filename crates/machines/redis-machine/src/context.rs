@@ -20,7 +20,7 @@ use crate::spec::Table;
 use crate::state::State;
 use crate::store::{Blob, Database, Entry, Kind, Measure, Name, Value};
 use crate::view::{Caller, View};
-use crate::{legacy, usage};
+use crate::{growth, legacy, usage};
 
 /// The class of a keyspace event, as its letter in `notify-keyspace-events`.
 #[derive(Clone, Copy, Debug)]
@@ -200,13 +200,15 @@ impl Context<'_> {
     }
 
     /// Stores a command's result, or deletes `key` if the result is empty.
-    pub(crate) fn store(&mut self, key: &[u8], value: Value, class: Class, event: &str) {
+    pub(crate) fn store(&mut self, key: &[u8], value: Value, class: Class, event: &str) -> Result {
         if value.is_vacant() {
             self.delete(key);
         } else {
+            growth::check_result(self, key, &value)?;
             self.put(key, value, None);
             self.changed(key, class, event);
         }
+        Ok(())
     }
 
     /// Removes a key without reporting it.

@@ -1,7 +1,5 @@
 //! Runs one command in the log: rights, expiry of its keys, then its code.
 
-use state_machine::Feature;
-
 use crate::context::{Class, Context};
 use crate::error::{Error, Result};
 use crate::expiry::expire_operands;
@@ -55,17 +53,19 @@ pub(crate) fn execute(cx: &mut Context<'_>, spec: &Spec, args: &[&[u8]], out: &m
             // Before the write is recorded: the writes of a long script are applied without limits.
             if spec.has(flag::GROWS | flag::MAY_GROW) {
                 cx.state.check_hard_limit()?;
-                if cx.at.has(Feature::CheckedGrowth) {
-                    growth::check(cx, spec, args)?;
-                }
+                growth::check(cx, spec, args)?;
             }
-            if cx.effects.script.is_recording() && !is_script_call(args[0]) {
+            let is_recorded = cx.effects.script.is_recording() && !is_script_call(args[0]);
+            if is_recorded {
                 cx.effects.script.record(&mut cx.caller, args);
             }
             let work_before = cx.caller.work.get();
             cx.replicate_touched();
             let changes_before = cx.state.counters.changes;
             let result = run(cx, args, out);
+            if is_recorded && result == Err(growth::RESULT_TOO_LARGE) {
+                cx.effects.script.forget_last_write();
+            }
             cx.settle();
             if cx.is_followed() {
                 replicate_command(

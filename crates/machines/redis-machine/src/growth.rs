@@ -1,19 +1,49 @@
-//! Refuses a short command that would add much memory, before it allocates any.
+//! Refuses a short command that would add much memory.
 //!
 //! Most commands add about as much as their arguments hold, so it is enough to compare the memory before them with its limit. Those
 //! here can add hundreds of megabytes with a few bytes. The limit is the one that the request carries, so all replicas decide alike.
+//!
+//! Padding and copies are judged before they allocate. The size of a union, a range or a restored value is known only once it is built, so
+//! such a result is judged before it is stored. Building it takes about as much as its operands hold, or stops at [`room_for_result`].
 
+use state_machine::Feature;
+
+use crate::ClientId;
 use crate::args::{database_index, is};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::limits::STRING_BYTES_MAX;
 use crate::number::parse_i64;
 use crate::spec::Spec;
-use crate::store::Blob;
+use crate::store::{Blob, Value};
 
 const STRING_TOO_LARGE: Error = Error::fixed(
     "OOM a Redis string of that length exceeds the keyspace's quota, or its share of the memory",
 );
+
+/// A command that fails with this has changed nothing.
+pub(crate) const RESULT_TOO_LARGE: Error =
+    Error::fixed("OOM the result exceeds the keyspace's quota, or its share of the memory");
+
+fn is_checked(cx: &Context<'_>) -> bool {
+    cx.at.has(Feature::CheckedGrowth) && cx.state.settings.checks_growth()
+}
+
+/// How large a value may take the place of `key`.
+pub(crate) fn room_for_result(cx: &Context<'_>, key: &[u8]) -> u64 {
+    // Imports and moves of slots have no client. They bring values that exist already, and could never finish without one of them.
+    if !is_checked(cx) || cx.caller.client == ClientId::default() {
+        return u64::MAX;
+    }
+    let freed = cx.entry(key).map_or(0, |old| old.value.size().in_version(cx.at.version));
+    cx.state.hard_limit().saturating_sub(cx.state.used_memory()).saturating_add(freed)
+}
+
+/// Fails if storing `value` under `key` would take the shard past its hard limit.
+pub(crate) fn check_result(cx: &Context<'_>, key: &[u8], value: &Value) -> Result {
+    let fits = value.size().in_version(cx.at.version) <= room_for_result(cx, key);
+    if fits { Ok(()) } else { Err(RESULT_TOO_LARGE) }
+}
 
 /// Fails if the command would take the shard past its hard limit. Invalid arguments pass, and get the command's own error.
 pub(crate) fn check(cx: &Context<'_>, spec: &Spec, args: &[&[u8]]) -> Result {
@@ -31,7 +61,7 @@ pub(crate) fn check(cx: &Context<'_>, spec: &Spec, args: &[&[u8]]) -> Result {
         "copy" => (copied_bytes(cx, args), Error::OVER_QUOTA),
         _ => return Ok(()),
     };
-    if cx.state.fits_hard_limit(growth) { Ok(()) } else { Err(refusal) }
+    if cx.state.fits_hard_limit(growth) || !is_checked(cx) { Ok(()) } else { Err(refusal) }
 }
 
 /// A copy shares its memory at first, but either key may be edited.

@@ -170,6 +170,11 @@ impl Commands {
         self.0.extend_from_slice(&other.0);
     }
 
+    /// Removes the commands that were appended since it had this [`size`](Commands::size).
+    pub(crate) fn truncate(&mut self, size: usize) {
+        self.0.truncate(size);
+    }
+
     /// Removes all commands.
     pub fn clear(&mut self) {
         self.0.clear();

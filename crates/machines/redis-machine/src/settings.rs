@@ -84,6 +84,9 @@ const STORED: &[(&str, &str, Syntax)] = &[
 const STORED_7_4: &[(&str, &str, Syntax)] =
     &[("set-max-listpack-entries", "128", COUNT), ("set-max-listpack-value", "64", COUNT)];
 
+/// What `Feature::CheckedGrowth` adds. Redis has no such setting.
+const CHECK_GROWTH: (&str, &str, Syntax) = ("althing-check-growth", "yes", YES_OR_NO);
+
 /// Older names, and the current ones.
 const ALIASES: [(&str, &str); 6] = [
     ("hash-max-ziplist-entries", "hash-max-listpack-entries"),
@@ -128,7 +131,12 @@ impl Settings {
         self.text(name).parse().unwrap_or(0)
     }
 
-    /// Whether a setting changes what a keyspace does.
+    /// Whether a command is refused for what it would add, and not only for what the shard holds already.
+    pub fn checks_growth(&self) -> bool {
+        self.changed.get(CHECK_GROWTH.0).is_none_or(|value| value == "yes")
+    }
+
+    /// Whether a setting of Redis changes what a keyspace does.
     pub fn has_effect(name: &str) -> bool {
         parameter(name).is_some_and(|(name, ..)| EFFECTIVE.iter().any(|(known, ..)| *known == name))
     }
@@ -139,6 +147,7 @@ impl Settings {
             .iter()
             .chain(STORED)
             .chain(added)
+            .chain(version.has(Feature::CheckedGrowth).then_some(&CHECK_GROWTH))
             .map(|(name, ..)| *name)
             .chain(ALIASES.map(|(alias, _)| alias))
     }
@@ -190,7 +199,13 @@ impl Wire for Settings {
 
 fn parameter(name: &str) -> Option<(&'static str, &'static str, Syntax)> {
     let name = ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name, |(_, current)| current);
-    EFFECTIVE.iter().chain(STORED).chain(STORED_7_4).find(|(known, ..)| *known == name).copied()
+    EFFECTIVE
+        .iter()
+        .chain(STORED)
+        .chain(STORED_7_4)
+        .chain([&CHECK_GROWTH])
+        .find(|(known, ..)| *known == name)
+        .copied()
 }
 
 fn normalise(syntax: Syntax, default: &str, value: &str) -> Result<String, String> {

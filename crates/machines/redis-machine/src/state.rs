@@ -221,8 +221,11 @@ impl State {
 
     /// Whether the data stays within the hard limit if it grows by so much.
     pub(crate) fn fits_hard_limit(&self, growth_bytes: u64) -> bool {
-        let limit = self.quota_bytes.saturating_add(self.quota_margin());
-        self.quota_bytes == 0 || self.used_memory() + growth_bytes <= limit
+        self.quota_bytes == 0 || self.used_memory() + growth_bytes <= self.hard_limit()
+    }
+
+    pub(crate) fn hard_limit(&self) -> u64 {
+        if self.quota_bytes == 0 { u64::MAX } else { self.quota_bytes.saturating_add(self.quota_margin()) }
     }
 
     /// Fails unless `size` more bytes may be remembered for `client`.

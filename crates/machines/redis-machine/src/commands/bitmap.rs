@@ -239,7 +239,7 @@ fn bitop(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
         cx.delete(args[2]);
     } else {
         let value = if result.len() < MOVED_BYTES_MIN { Blob::new(&result) } else { Blob::growable(result) };
-        cx.store(args[2], Value::String(value), Class::String, "set");
+        cx.store(args[2], Value::String(value), Class::String, "set")?;
     }
     Ok(())
 }

@@ -3,9 +3,9 @@
 use crate::args::{Options, integer};
 use crate::context::{Class, Context};
 use crate::error::{Error, Result};
+use crate::growth;
 use crate::output::Output;
-use crate::rdb;
-
+use crate::rdb::{self, RdbError};
 use crate::spec::flag::{BLIND, GROWS};
 use crate::spec::{Keys, Spec};
 use crate::store::{Group, Kind, Stream};
@@ -57,7 +57,12 @@ fn restore(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     if rdb::is_newer_than_7_2(body) && !cx.view().has_current_commands() {
         return Err(Error::new("Bad data format"));
     }
-    let mut value = rdb::restore_value(body).map_err(|_| Error::new("Bad data format"))?;
+    // Redis' encoding of a value can be larger than ours.
+    let decompressed_bytes_max = growth::room_for_result(cx, key).saturating_mul(2);
+    let mut value = rdb::restore_value(body, decompressed_bytes_max).map_err(|error| match error {
+        RdbError::NoRoom => growth::RESULT_TOO_LARGE,
+        _ => Error::new("Bad data format"),
+    })?;
     if let (Some(stream), false) = (Stream::of_mut(&mut value), cx.view().is_redis_7_4()) {
         stream.groups.change_each(Group::forget_activity);
     }
@@ -66,6 +71,7 @@ fn restore(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
         cx.delete(key);
         return Ok(());
     }
+    growth::check_result(cx, key, &value)?;
     cx.put_new(key, value, expires_ms);
     let given_usage = usage::given(&cx.state.settings, idle_seconds, frequency, cx.clock_ms());
     if let Some((entry, usage)) = cx.database().get_mut(key).zip(given_usage) {

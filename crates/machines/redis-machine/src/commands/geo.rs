@@ -317,6 +317,5 @@ fn store(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output, form: Form) -> 
         result.into_value(),
         Class::SortedSet,
         if form == Form::SearchStore { "geosearchstore" } else { "georadiusstore" },
-    );
-    Ok(())
+    )
 }

@@ -244,8 +244,7 @@ fn store(
 ) -> Result {
     let result = operation(&operands(cx.view(), &args[2..])?, &cx.caller);
     out.count(result.len());
-    cx.store(args[1], result.into_value(), Class::Set, event);
-    Ok(())
+    cx.store(args[1], result.into_value(), Class::Set, event)
 }
 
 fn sintercard(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {

@@ -6,6 +6,7 @@ use std::ops::Range;
 use crate::args::Options;
 use crate::context::{Class, Context};
 use crate::error::{Error, Result};
+use crate::growth;
 use crate::limits::{COMMAND_BYTES_MAX, REPEATS_MAX, REPLY_BYTES_MAX};
 use crate::long_script::LOOKUP_FUEL;
 use crate::number::parse_f64;
@@ -164,8 +165,11 @@ fn sort(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     if sizes().any(|size| size > COMMAND_BYTES_MAX) || sizes().sum::<usize>() > REPLY_BYTES_MAX {
         return Err(Error::new("the result of SORT is too large to store"));
     }
+    // `GET` can repeat one large string for every element.
+    if sizes().sum::<usize>() as u64 > growth::room_for_result(cx, destination) {
+        return Err(growth::RESULT_TOO_LARGE);
+    }
     list.push_all(End::Back, elements.into_iter().map(Option::unwrap_or_default));
     out.count(list.len());
-    cx.store(destination, list.into_value(), Class::List, "sortstore");
-    Ok(())
+    cx.store(destination, list.into_value(), Class::List, "sortstore")
 }

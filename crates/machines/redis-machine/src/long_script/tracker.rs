@@ -32,6 +32,8 @@ pub(super) struct Recording {
     seed: u64,
     count: u64,
     size: u64,
+    /// Where the newest command begins in the last part.
+    last_offset: usize,
 }
 
 impl Tracker {
@@ -61,8 +63,19 @@ impl Tracker {
         let (size_before, setting) = (part.size(), [caller.db, caller.is_in_script.into()]);
         part.push(&[&[&setting[..]], args].concat());
         recording.count += 1;
+        recording.last_offset = size_before;
         recording.size += (part.size() - size_before) as u64;
         recording.parts.push(part);
+    }
+
+    /// Takes back the write that was just recorded. A limit has refused it, and the log would apply it without limits.
+    pub(crate) fn forget_last_write(&mut self) {
+        let Some(recording) = &mut self.recording else { return };
+        let mut part = recording.parts.pop().expect("a write was recorded");
+        recording.count -= 1;
+        recording.size -= (part.size() - recording.last_offset) as u64;
+        part.truncate(recording.last_offset);
+        recording.parts.extend((part.size() > 0).then_some(part));
     }
 
     pub(crate) fn cut_short(&mut self, error: &Error) {

@@ -32,6 +32,9 @@ pub enum RdbError {
     /// Something in a file is beyond what a keyspace takes.
     #[error("{0}")]
     OverLimit(&'static str),
+    /// Its compressed strings are larger than the memory that is left.
+    #[error("there is no room to decompress it")]
+    NoRoom,
 }
 
 pub(super) type Result<T> = std::result::Result<T, RdbError>;
@@ -95,6 +98,7 @@ const EXPANSION_MAX: usize = 128;
 pub(super) struct Input<'a> {
     pub(super) rest: &'a [u8],
     allowance: usize,
+    pub(super) decompressed_bytes_left: u64,
 }
 
 impl<'a> Input<'a> {
@@ -102,6 +106,7 @@ impl<'a> Input<'a> {
         Input {
             rest: bytes,
             allowance: EXPANDED_BYTES_MAX.max(bytes.len().saturating_mul(EXPANSION_MAX / 4)),
+            decompressed_bytes_left: u64::MAX,
         }
     }
 
@@ -153,6 +158,8 @@ impl<'a> Input<'a> {
         let (compressed_len, len) = (self.length()? as usize, self.length()? as usize);
         let compressed = self.take(compressed_len)?;
         self.spend(len)?;
+        self.decompressed_bytes_left =
+            self.decompressed_bytes_left.checked_sub(len as u64).ok_or(RdbError::NoRoom)?;
         decompress(compressed, len).map(Cow::Owned).ok_or(RdbError::Malformed("a compressed string"))
     }
 }

@@ -14,8 +14,9 @@ const BAD_STREAM: RdbError = RdbError::Malformed("a stream");
 const BAD_SCORE: RdbError = RdbError::Malformed("a score");
 
 /// The value in the body of a `DUMP` payload.
-pub(crate) fn restore_value(body: &[u8]) -> Result<Value> {
+pub(crate) fn restore_value(body: &[u8], decompressed_bytes_max: u64) -> Result<Value> {
     let mut input = Input::new(body);
+    input.decompressed_bytes_left = decompressed_bytes_max;
     let kind = input.byte()?;
     let value = read_value(kind, &mut input)?;
     if value.is_vacant() { Err(RdbError::Malformed("an empty collection")) } else { Ok(value) }

@@ -22,6 +22,26 @@ const COMMANDS: [&str; 10] = [
 ];
 
 #[test]
+fn a_client_cannot_restore_a_value_past_the_hard_limit() {
+    // A string that is one byte, and then `runs` copies of 264 bytes.
+    let restore = |runs: usize, client| {
+        let compressed = [vec![0, b'x'], [0xe0, 0xff, 0].repeat(runs)].concat();
+        let length = |bytes: usize| [&[0x80][..], &(bytes as u32).to_be_bytes()].concat();
+        let body = [vec![0, 0xc3], length(compressed.len()), length(1 + 264 * runs), compressed].concat();
+        let mut batch = Batch { client, quota_bytes: 2_000, ..Batch::default() };
+        batch.commands.push(&[b"restore", b"key", b"0", &checksum::seal_payload(body)]);
+        apply(&mut Machine::default(), 0, Request::Batch(batch))
+    };
+    let client = crate::ClientId { number: 1, ..Default::default() };
+    let fitting = crate::limits::QUOTA_MARGIN_MIN as usize / 264;
+    assert!(restore(100, client).starts_with("+OK"));
+    assert!(restore(fitting + 100, client).starts_with("-OOM"));
+    assert!(restore(fitting + 100, Default::default()).starts_with("+OK"), "an import");
+    let bytes = allocation_counter::measure(|| assert!(restore(400_000, client).starts_with("-OOM")));
+    assert!(bytes.bytes_max < 20_000_000, "{bytes:?}");
+}
+
+#[test]
 fn an_export_imports_to_the_same_file_whole_or_in_parts() {
     let original = example();
     let file = RdbFile::parse(original.clone()).unwrap();

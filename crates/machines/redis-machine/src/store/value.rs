@@ -63,7 +63,7 @@ impl Value {
         }
     }
 
-    pub(super) fn size(&self) -> Size {
+    pub(crate) fn size(&self) -> Size {
         match self {
             Value::String(bytes) => Size { slack: heap_slack(bytes), ..Size::uniform(heap_size(bytes)) },
             Value::List(list) => list.size(),

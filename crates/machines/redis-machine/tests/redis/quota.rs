@@ -116,7 +116,40 @@ fn a_short_command_is_judged_by_what_it_adds_from_version_7_on() {
             assert!(replica.used_memory() < 25_000_000, "{way:?}");
         }
         assert!(!with_bitmap(Version(6)).run(command).starts_with('-'), "{command}");
+        let unchecked = format!("config set althing-check-growth no; {command}");
+        assert!(!with_bitmap(Version(7)).run(&unchecked).contains('-'), "{command}");
     }
+    assert!(Replica::at(Version(6)).run("config set althing-check-growth no").starts_with("-ERR Unknown"));
+}
+
+#[test]
+fn a_stored_result_is_judged_by_what_it_adds_from_version_7_on() {
+    let filled = |version, add: &str| {
+        let mut replica = Replica::at(version);
+        replica.eval(&format!("for i = 1, 20 do redis.call({add}, i .. string.rep('x', 1e6)) end"));
+        replica.quota_bytes = replica.used_memory() + 10_000;
+        replica
+    };
+    let (set, places) = ("'sadd', 'from'", "'geoadd', 'from', 1, 1");
+    for (add, command) in [
+        (set, "sunionstore target from"),
+        (set, "sort from alpha store target"),
+        (places, "zunionstore target 1 from"),
+        (places, "zrangestore target from 0 -1"),
+        (places, "geosearchstore target from fromlonlat 1 1 byradius 1 km"),
+    ] {
+        let mut replica = filled(Version(7), add);
+        assert!(replica.run(command).starts_with("-OOM"), "{command}");
+        // A long script's other writes reach the log, and the refused one does not.
+        let call = format!("redis.pcall('{}')", command.replace(' ', "', '"));
+        let script = format!("local t = {{[{{}}] = 1}} {call} redis.call('incr', 'n') return {call}");
+        assert!(replica.eval(&script).starts_with("-OOM"), "{command}");
+        assert_eq!(replica.run("exists target; incr n"), ":0 :2", "{command}");
+        assert_eq!(replica.run(&command.replace("target", "from")), ":20", "it replaces as much");
+        assert_eq!(filled(Version(6), add).run(command), ":20");
+    }
+    let unchecked = "config set althing-check-growth no; sunionstore target from";
+    assert_eq!(filled(Version(7), set).run(unchecked), "+OK :20");
 }
 
 #[test]

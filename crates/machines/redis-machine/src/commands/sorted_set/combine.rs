@@ -211,8 +211,7 @@ fn list(view: View<'_>, args: &[&[u8]], out: &mut Output, operation: Operation) 
 fn store(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output, operation: Operation) -> Result {
     let (result, false) = combine(cx.view(), args, 2, operation)? else { return Err(Error::SYNTAX) };
     out.count(result.len());
-    cx.store(args[1], result.into_value(), Class::SortedSet, &excerpt(args[0]).to_lowercase());
-    Ok(())
+    cx.store(args[1], result.into_value(), Class::SortedSet, &excerpt(args[0]).to_lowercase())
 }
 
 fn zintercard(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {

@@ -197,8 +197,7 @@ fn zrangestore(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result
     let result = source.map(|set| SortedSet::of_distinct(set.range(query.ranks_in(set)))).unwrap_or_default();
     cx.caller.spend(result.len(), LOOKUP_FUEL);
     out.count(result.len());
-    cx.store(args[1], result.into_value(), Class::SortedSet, "zrangestore");
-    Ok(())
+    cx.store(args[1], result.into_value(), Class::SortedSet, "zrangestore")
 }
 
 fn count(view: View<'_>, args: &[&[u8]], out: &mut Output, by: By) -> Result {
