@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use bytes::Bytes;
 use keyspaces::{Feature, Keyspace, Keyspaces};
 use redis_machine::memcached::{self, Action, Batch, Operation, Reply, Status};
 use redis_machine::{ClientId, DbKey, Request, Rights};
@@ -11,6 +12,7 @@ use redis_store::{Company, Link, MODEL, Mode, RedisModel, Rounds, Summary};
 use service_kit::Host;
 use serving::FairShare;
 
+use crate::quiet_writes::QuietWrites;
 use crate::stats::Stats;
 
 /// The keyspace that holds the items.
@@ -35,6 +37,7 @@ pub(crate) struct Backend {
     pub host: Host,
     pub stats: Stats,
     pub share: FairShare,
+    quiet_writes: QuietWrites,
     keyspaces: Keyspaces,
     /// Where the connections' writes meet.
     rounds: Arc<Rounds>,
@@ -56,6 +59,7 @@ impl Backend {
             host,
             stats: Stats::new(),
             share: FairShare::default(),
+            quiet_writes: QuietWrites::default(),
             keyspaces,
             rounds: Rounds::new(),
             link: Mutex::default(),
@@ -63,11 +67,12 @@ impl Backend {
         }
     }
 
-    /// Returns the replies to the first operations, at least one.
+    /// Returns the replies to the first operations, at least one. `quiet_keys` are those of the writes that ask for no reply.
     pub(crate) async fn run(
         &self,
         rights: Option<Rights>,
         mut operations: Vec<Operation>,
+        quiet_keys: Vec<Bytes>,
     ) -> Result<Vec<Reply>, Unavailable> {
         if let Some(first) =
             operations.iter().position(|operation| matches!(operation.action, Action::Store(_)))
@@ -80,6 +85,12 @@ impl Backend {
         }
         operations.iter_mut().for_each(|operation| self.limit_join(&mut operation.action));
         let is_read = operations.iter().all(Operation::is_read);
+        if is_read {
+            let earlier_writes = self.quiet_writes.wait_for(&mut operations.iter().map(|it| &it.key));
+            earlier_writes.await;
+        }
+        // Only now: a batch that was cut down to its reads would wait for itself.
+        let _under_way = self.quiet_writes.begin(quiet_keys);
         let mut request = Request::Memcached(Batch { rights, quota_bytes: 0, operations });
         let link = self.link().await?;
         let outcome = if is_read {

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use budget::memory::{Buffer, admit_buffer};
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use etcd_machine::Caller;
 use redis_machine::Rights;
 use redis_machine::memcached::{Action, Operation, Reply, Status};
@@ -88,7 +88,9 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
         self.caller = users.certified(self.peer).unwrap_or(Caller::Nobody);
         loop {
             if self.backend.share.is_spent() && !self.input.is_empty() {
-                Box::pin(self.backend.share.turn()).await;
+                let share = &self.backend.share;
+                Box::pin(self.hangup.take_turn(share, self.input.len(), &mut self.stream, &mut self.input))
+                    .await;
             }
             // Looked up anew each time, so that a change of roles reaches open connections.
             users.accounts().confirm().await;
@@ -146,10 +148,10 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
                 Command::Run(operation, format) => {
                     if replies.len() == 0 {
                         let awaited_writes = || awaited_writes::<P>((&operation, &format), &commands);
-                        match self
-                            .run_batch(rights.clone(), operations(&operation, &commands), awaited_writes)
-                            .await
-                        {
+                        let operations =
+                            batch((&operation, &format), &commands).map(|(it, _)| it.clone()).collect();
+                        let quiet_keys = quietly_written_keys::<P>((&operation, &format), &commands);
+                        match self.run_batch(rights.clone(), operations, quiet_keys, awaited_writes).await {
                             Ok(answered) => replies = answered.into_iter(),
                             Err(error) => return Ok(self.fail(&format, &error)),
                         }
@@ -203,6 +205,7 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
         &mut self,
         rights: Option<Rights>,
         operations: Vec<Operation>,
+        quiet_keys: Vec<Bytes>,
         awaited_writes: impl FnOnce() -> usize,
     ) -> Result<Vec<Reply>, Unavailable> {
         let (backend, started) = (self.backend, Instant::now());
@@ -217,7 +220,7 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
         };
         let replies = tokio::select! {
             biased;
-            replies = backend.run(rights, operations) => replies,
+            replies = backend.run(rights, operations, quiet_keys) => replies,
             () = abandoned => {
                 reached!("a client leaves while its request waits");
                 Err(Unavailable::of(WRITE_DROPPED))
@@ -370,15 +373,30 @@ fn awaited_writes<P: Protocol>(
     writes.try_fold(0, |count, (_, format)| P::asks_for_reply(format).then_some(count + 1)).unwrap_or(0)
 }
 
+/// The keys of the writes without a reply, in a [`batch`].
+fn quietly_written_keys<P: Protocol>(
+    first: (&Operation, &P::Format),
+    following: &VecDeque<Command<P::Format>>,
+) -> Vec<Bytes> {
+    let quiet = batch(first, following)
+        .filter(|(operation, format)| is_write(operation) && !P::asks_for_reply(format));
+    quiet.map(|(operation, _)| operation.key.clone()).collect()
+}
+
 fn is_write(operation: &Operation) -> bool {
     !matches!(&operation.action, Action::Get(get) if get.touch.is_none() && get.create.is_none())
 }
 
 /// `first`, and the operations that follow it before the next `stats`.
-fn operations<F>(first: &Operation, following: &VecDeque<Command<F>>) -> Vec<Operation> {
+fn batch<'a, F>(
+    first: (&'a Operation, &'a F),
+    following: &'a VecDeque<Command<F>>,
+) -> impl Iterator<Item = (&'a Operation, &'a F)> {
     let following =
         following.iter().take_while(|command| matches!(command, Command::Run(..) | Command::Say(_)));
-    let following = following
-        .filter_map(|command| if let Command::Run(operation, _) = command { Some(operation) } else { None });
-    [first].into_iter().chain(following).take(BATCH_OPERATIONS).cloned().collect()
+    let following = following.filter_map(|command| match command {
+        Command::Run(operation, format) => Some((operation, format)),
+        _ => None,
+    });
+    [first].into_iter().chain(following).take(BATCH_OPERATIONS)
 }

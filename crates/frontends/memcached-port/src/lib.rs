@@ -13,6 +13,7 @@ mod command;
 mod connection;
 #[cfg(development)]
 pub mod fuzzing;
+mod quiet_writes;
 mod server;
 mod stats;
 #[cfg(test)]

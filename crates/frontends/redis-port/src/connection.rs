@@ -120,7 +120,14 @@ impl Connection {
     async fn converse(&mut self) -> Result<(), Gone> {
         loop {
             if self.session.hub.share.is_spent() && !self.input.is_empty() {
-                Box::pin(self.session.hub.share.turn()).await;
+                let share = &self.session.hub.share;
+                Box::pin(self.hangup.take_turn(
+                    share,
+                    self.input.len(),
+                    &mut self.stream,
+                    &mut self.read_ahead,
+                ))
+                .await;
             }
             if self.session.blocked.is_some() {
                 // Mail may repeat the blocked command, or release the commands behind it.
@@ -321,7 +328,9 @@ impl Connection {
 
     /// Whether the client's close gives up on the pipeline. Once it is known to have left, a pipeline has only what must run.
     fn can_be_abandoned(&self) -> bool {
-        !self.session.pipeline.has_muted_write() && !self.session.has_left
+        self.session.pipeline.logs_write()
+            && !self.session.pipeline.has_muted_write()
+            && !self.session.has_left
     }
 
     /// Counts the writes of a client that has given up. Without any in the pipeline, it has given up on the command in hand.

@@ -5,7 +5,6 @@ use std::time::Instant;
 
 use redis_machine::args::is;
 use redis_machine::{Error, Output, Request, Result, Route, Spec, flag, table};
-use redis_store::Mode;
 use serving::lifecycle::{WRITE_DROPPED, count_abandoned_writes};
 
 use crate::batches::propose;
@@ -137,10 +136,10 @@ fn admit(session: &Session, spec: &'static Spec, args: &[&[u8]]) -> Result<Admit
     })
 }
 
-/// What padding a string to `padded` bytes adds, until the cluster's version lets the machine check that.
+/// What padding a string to `padded` bytes adds, unless the machine checks that itself.
 #[cold]
 fn unchecked_growth(session: &Session, spec: &'static Spec, args: &[&[u8]], padded: usize) -> usize {
-    if session.hub.host.has(node::Feature::CheckedGrowth) {
+    if session.hub.host.has(node::Feature::CheckedGrowth) && session.hub.settings().checks_growth() {
         return 0;
     }
     padded.saturating_sub(local_length(session, spec, args).unwrap_or(0))
@@ -174,7 +173,7 @@ fn admit_after_leaving(session: &Session, spec: &Spec) -> Result {
 pub(crate) fn can_be_abandoned(session: &Session, command: Admitted) -> bool {
     let writes = may_write(command.spec);
     let has_muted_write = session.pipeline.has_muted_write() || (writes && session.is_muted);
-    (writes || session.pipeline.mode() == Mode::Log) && !has_muted_write && !session.has_left
+    (writes || session.pipeline.logs_write()) && !has_muted_write && !session.has_left
 }
 
 fn is_in_subscriber_mode(session: &Session) -> bool {

@@ -114,6 +114,11 @@ impl Pipeline {
         self.has_muted_write
     }
 
+    /// Whether it logs more than changes of its own connection, such as subscriptions.
+    pub(crate) fn logs_write(&self) -> bool {
+        self.needs_log && self.steps.iter().any(|step| may_write(step.spec))
+    }
+
     pub(crate) fn mode(&self) -> Mode {
         match (self.needs_log, self.needs_barrier) {
             (true, _) => Mode::Log,

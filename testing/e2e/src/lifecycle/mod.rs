@@ -34,7 +34,8 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
     cluster.admin().run("keyspace create system")?;
     let outcome = bulk_load(&cluster)
         .and_then(|()| freezes(&cluster))
-        .and_then(|()| closed_without_giving_up(&cluster));
+        .and_then(|()| closed_without_giving_up(&cluster))
+        .and_then(|()| closed_without_a_write(&cluster));
     cluster.explain(outcome)?;
     let outcome = rolling_restart(&mut cluster).and_then(|()| no_quorum::run(&mut cluster));
     cluster.explain(outcome)
@@ -128,6 +129,24 @@ fn closed_without_giving_up(cluster: &Cluster) -> anyhow::Result<()> {
         ensure!(reply.starts_with(expected), "after a freeze, {request:?} is answered with {reply:?}");
     }
     println!("probes are answered after a freeze, and writes that ask for no reply run");
+    Ok(())
+}
+
+/// A subscription goes through the log, but it is no write that its client could have given up on.
+fn closed_without_a_write(cluster: &Cluster) -> anyhow::Result<()> {
+    let signal_others = |signal| (1..3).try_for_each(|member| cluster.signal(member, signal));
+    let mut stream = http::connect(cluster.nodes[0].address("redis"))?;
+    signal_others(Signal::STOP)?;
+    sleep(FREEZE / 5);
+    stream.write_all(b"SUBSCRIBE news\r\nUNSUBSCRIBE news\r\nQUIT\r\n")?;
+    stream.shutdown(Shutdown::Write)?;
+    sleep(FREEZE);
+    signal_others(Signal::CONT)?;
+    let reply = std::io::read_to_string(stream)?;
+    ensure!(reply.ends_with("+OK\r\n"), "after an election, a subscriber is answered with {reply:?}");
+    println!(
+        "a client that has closed its sending side, and has sent no write, is answered after an election"
+    );
     Ok(())
 }
 
