@@ -37,7 +37,8 @@ pub(crate) fn begin(session: &mut Session, args: &[&[u8]], size: usize) -> Optio
         return None;
     }
     session.pipeline.repeatable = None;
-    session.is_muted = session.reply_mode != ReplyMode::On;
+    let asks_for_reply = session.reply_mode == ReplyMode::On;
+    session.is_muted = !asks_for_reply || session.has_dropped_write;
     if session.reply_mode == ReplyMode::SkipNext {
         session.reply_mode = ReplyMode::On;
     }
@@ -51,7 +52,9 @@ pub(crate) fn begin(session: &mut Session, args: &[&[u8]], size: usize) -> Optio
         }
     };
     session.last_command = (spec.name, size);
-    let command = match admit(session, spec, args) {
+    let is_given_up = session.has_left && asks_for_reply;
+    let admitted = if is_given_up { admit_after_leaving(session, spec) } else { Ok(()) };
+    let command = match admitted.and_then(|()| admit(session, spec, args)) {
         Ok(command) => command,
         Err(error)
             if spec.name == "exec"
@@ -100,9 +103,6 @@ fn is_repeatable(session: &Session, spec: &Spec) -> bool {
 fn admit(session: &Session, spec: &'static Spec, args: &[&[u8]]) -> Result<Admitted> {
     if !spec.accepts(args.len()) {
         return Err(Error::arity(spec.name));
-    }
-    if session.has_left {
-        admit_after_leaving(session, spec)?;
     }
     if session.sentinel.is_some() {
         sentinel::port::admit(spec)?;
@@ -156,13 +156,18 @@ fn local_length(session: &Session, spec: &'static Spec, args: &[&[u8]]) -> Optio
 }
 
 /// Refuses a write whose client had asked for a reply. That client may since have written a newer value at another member.
+///
+/// Nothing is answered from here on. ioredis closes only its sending side in a failover. It sends the unanswered commands to the new master,
+/// but would pass an error to the application.
 #[cold]
-fn admit_after_leaving(session: &Session, spec: &Spec) -> Result {
+fn admit_after_leaving(session: &mut Session, spec: &Spec) -> Result {
     let writes = match &session.transaction {
         Some(transaction) if spec.name == "exec" => transaction.specs.iter().any(|queued| may_write(queued)),
         _ => spec.name != "exec" && may_write(spec),
     };
-    if writes && !session.is_muted {
+    if writes {
+        session.has_dropped_write = true;
+        session.is_muted = true;
         count_abandoned_writes(1);
         return Err(Error::new(WRITE_DROPPED));
     }
@@ -218,7 +223,8 @@ fn enqueue(session: &mut Session, Admitted { spec, slot }: Admitted, args: &[&[u
     session.pipeline.shard = Some(shard_of(session, slot).unwrap_or(0));
     session.pipeline.commands.push(args);
     // A subscription's confirmation is a push, which `CLIENT REPLY` does not withhold.
-    session.pipeline.add_step(Step { spec, is_muted: session.is_muted && !is_subscription(spec) });
+    let is_muted = session.is_muted && (session.has_dropped_write || !is_subscription(spec));
+    session.pipeline.add_step(Step { spec, is_muted });
 }
 
 fn queue(session: &mut Session, Admitted { spec, slot }: Admitted, args: &[&[u8]]) -> Result {

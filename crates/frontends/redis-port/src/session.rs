@@ -156,6 +156,8 @@ pub(crate) struct Session {
     pub(crate) is_in_doubt: bool,
     /// The client has left during a pause of this member, so its writes run only if they are muted.
     pub(crate) has_left: bool,
+    /// A write got no reply because the client had left. Any later reply would be taken for that write's.
+    pub(crate) has_dropped_write: bool,
 }
 
 impl Session {
@@ -197,6 +199,7 @@ impl Session {
             is_closing: false,
             is_in_doubt: false,
             has_left: false,
+            has_dropped_write: false,
         }
     }
 

@@ -112,7 +112,6 @@ fn closed_without_giving_up(cluster: &Cluster) -> anyhow::Result<()> {
             "CLIENT REPLY OFF\r\nINCR unasked\r\nCLIENT REPLY ON\r\nGET unasked\r\n",
             "+OK\r\n$1\r\n1\r\n",
         ),
-        ("redis", "INCR asked\r\n", "-ERR the write was dropped"),
         ("redis", "PING\r\n", "+PONG"),
         ("zookeeper", "ruok\n", "imok"),
         ("default", "GET /version HTTP/1.1\r\nhost: localhost\r\n\r\n", "HTTP/1.1 200"),
@@ -121,6 +120,7 @@ fn closed_without_giving_up(cluster: &Cluster) -> anyhow::Result<()> {
     cluster.signal(0, Signal::STOP)?;
     sleep(FREEZE / 5);
     let streams = exchanges.map(|(port, request, _)| send(port, request));
+    let given_up = send("redis", "PING\r\nINCR asked\r\nCLIENT REPLY ON\r\nPING\r\n");
     sleep(FREEZE);
     cluster.signal(0, Signal::CONT)?;
 
@@ -128,6 +128,8 @@ fn closed_without_giving_up(cluster: &Cluster) -> anyhow::Result<()> {
         let reply = std::io::read_to_string(stream?)?;
         ensure!(reply.starts_with(expected), "after a freeze, {request:?} is answered with {reply:?}");
     }
+    let reply = std::io::read_to_string(given_up?)?;
+    ensure!(reply == "+PONG\r\n", "a dropped write, or what follows it, is answered: {reply:?}");
     println!("probes are answered after a freeze, and writes that ask for no reply run");
     Ok(())
 }

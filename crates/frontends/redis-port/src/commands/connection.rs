@@ -88,7 +88,10 @@ fn change(session: &mut Session, name: &str, args: &[&[u8]]) -> Result {
         ("client|setinfo", _) => {
             return Err(Error::new(format_args!("Unrecognized option '{}'", excerpt(args[2]))));
         }
-        ("client|reply", "on") => (session.reply_mode, session.is_muted) = (ReplyMode::On, false),
+        ("client|reply", "on") => {
+            session.reply_mode = ReplyMode::On;
+            session.is_muted = session.has_dropped_write;
+        }
         ("client|reply", "skip") if session.reply_mode == ReplyMode::Off => {}
         ("client|reply", "skip") => (session.reply_mode, session.is_muted) = (ReplyMode::SkipNext, true),
         ("client|reply", "off") => (session.reply_mode, session.is_muted) = (ReplyMode::Off, true),

@@ -46,8 +46,12 @@ pub(crate) struct NamedLeader {
     deposed_at: Option<Instant>,
 }
 
-/// Whether this member is stopping, and has clients or still accepts them.
+/// Whether this member is stopping, and has clients or still accepts them; or is answering the requests that have waited through a freeze.
 pub(crate) fn is_draining(hub: &Hub) -> bool {
+    // Those requests must not wait through `WRITE_PAUSE` too: the sum would exceed their clients' timeouts.
+    if hub.host.shutdown().lifecycle().was_just_paused() {
+        return true;
+    }
     let is_stopping = hub.host.departure().announced().now_or_never().is_some();
     is_stopping && !(hub.is_closed() && hub.clients().is_empty())
 }
