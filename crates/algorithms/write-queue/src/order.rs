@@ -36,9 +36,12 @@ impl Order {
 
     /// Whether the oldest request is next. It arrived at `since`, and `overtaken` newer ones have been served in a row.
     pub fn serves_oldest(&self, now: Time, since: Time, overtaken: u32) -> bool {
-        self.recent(now).is_none_or(|recent| {
-            overtaken >= OVERTAKEN_MAX || now.since(since) > recent.patience * 3 / 2 + PATIENCE_MARGIN
-        })
+        overtaken >= OVERTAKEN_MAX || self.has_outlasted(now, since)
+    }
+
+    /// Whether a request that arrived at `since` has waited clearly longer than every client that has left lately, if there is any.
+    pub fn has_outlasted(&self, now: Time, since: Time) -> bool {
+        self.recent(now).is_none_or(|recent| now.since(since) > recent.patience * 3 / 2 + PATIENCE_MARGIN)
     }
 
     fn recent(&self, now: Time) -> Option<Departures> {

@@ -145,6 +145,11 @@ impl<W: Client> WriteQueue<W> {
         self.flows.push(arrival, write);
     }
 
+    /// A write that overtakes the queue has found no room. From now on, the work that causes such writes waits for its turn.
+    pub fn engage(&mut self, now: Time) {
+        self.calm_at.get_or_insert(now + CALM_FOR);
+    }
+
     /// Some of this replica's requests have been applied, `lag` after their commit.
     #[inline]
     pub fn handle_applied(&mut self, lag: Duration) {

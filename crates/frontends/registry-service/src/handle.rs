@@ -38,6 +38,7 @@ pub struct Registry {
     pub(crate) outbound: Outbound,
     pub(crate) shutdown: Shutdown,
     pub(crate) stats: Arc<Stats>,
+    pub(crate) intake: serving::admission::Intake,
     pub(crate) long_reads: budget::LongReads,
     /// The waits that must end if this process is cut off.
     pub(crate) fresh_waits: Counter,
@@ -126,6 +127,7 @@ impl Registry {
             outbound,
             shutdown,
             stats: Arc::default(),
+            intake: serving::admission::Intake::default(),
             long_reads: budget::LongReads::default(),
             fresh_waits: Counter::default(),
             state: watch::Sender::new(None),

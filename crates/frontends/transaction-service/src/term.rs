@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use service_kit::{ApiError, Feature, Host, Store};
+use serving::admission::Intake;
 use sim_hooks::planted;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -38,6 +39,7 @@ pub struct Term {
     pub writer: RecordWriter,
     pub participants: Participants,
     pub outbox: Outbox,
+    pub intake: Intake,
     pub metrics: Arc<Metrics>,
     /// Notified when one of its tasks has panicked, or a request has broken an invariant. The next epoch then takes over from the durable records.
     pub panicked: Arc<Notify>,
@@ -121,6 +123,7 @@ impl Term {
             process_started: leader.started,
             panicked: Arc::default(),
             has_failed: AtomicBool::new(false),
+            intake: Intake::default(),
             fence,
             last_sequence: AtomicU64::new(0),
             is_closing: AtomicBool::new(false),

@@ -78,6 +78,8 @@ pub(crate) struct Client<'a> {
     /// Whether a packet has come since the last check for silence.
     is_heard: bool,
     has_logged_quota: bool,
+    /// The client has closed its side while it was owed a reply.
+    has_given_up: bool,
     /// The service's [`drains`](Service::drains) when the connection began.
     drains: u64,
 }
@@ -142,15 +144,17 @@ impl<'a> Client<'a> {
             batch_name: None,
             is_heard: false,
             has_logged_quota: false,
+            has_given_up: false,
             drains: service.drains(),
         }
     }
 
-    pub(crate) async fn serve(mut self) {
+    /// Returns whether the client has left without a reply that it was owed.
+    pub(crate) async fn serve(mut self) -> bool {
         // The service closes or drains the connections that it finds, and this one may have come too late for that.
         let is_stopping = self.service.host.shutdown().is_requested();
         if is_stopping || self.service.is_closed() || !self.service.store.is_in_force(&self.settings) {
-            return;
+            return false;
         }
         self.connection.configure(self.settings.clone());
         let mut silence = pin!(sleep(HANDSHAKE_TIMEOUT));
@@ -175,6 +179,7 @@ impl<'a> Client<'a> {
             self.service.counters.failed_connections.add(reason);
         }
         self.log(&end);
+        self.has_given_up || (self.pending.is_some() && matches!(end, End::Broken(_)))
     }
 
     /// Goes on until nothing can be done without waiting.
@@ -319,6 +324,8 @@ impl<'a> Client<'a> {
 
     /// Under overload its requests are dropped, since they would delay the clients that still wait. ZooKeeper drops such requests too.
     fn end_input(&mut self) -> io::Result<()> {
+        let has_session = self.connection.timeout_ms() > 0;
+        self.has_given_up = !has_session || self.pending.is_some() || self.connection.queued_bytes() > 0;
         if self.service.store.node().is_lagging() {
             serving::lifecycle::count_abandoned_writes(self.pending.is_some().into());
             sim_hooks::reached!("a ZooKeeper client leaves an overloaded member");

@@ -16,7 +16,7 @@ use serving::{Acceptor, Handler, Listener, Peer, Shutdown, Stream, Tasks};
 use tls::rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 use types::sync::lock;
 use zookeeper_machine::protocol::{ConnectRequest, split_packet_within};
 use zookeeper_store::Store;
@@ -196,7 +196,7 @@ impl Server {
         let admitted =
             service.admission.admit(peer.address.ip(), service.store.settings().address_connections_max);
         match admitted {
-            Ok(_permit) => Client::new(stream, input, &service, peer, self.subject).serve().await,
+            Ok(_permit) => serve_in_turn(stream, input, &service, peer, self.subject).await,
             Err(reason) => {
                 service.counters.rejected.add(1);
                 tracing::warn!(client = %peer.address, "refused a ZooKeeper client: {reason}");
@@ -232,6 +232,55 @@ impl Handler for PortHandler {
     fn serve(self, stream: Box<dyn Stream>, peer: Peer) -> Pending<'static, ()> {
         Box::pin(self.serve_or_relay(stream, peer))
     }
+}
+
+/// A new session waits while the threads are saturated. A client that returns to its session does not.
+async fn serve_in_turn(
+    stream: &mut dyn Stream,
+    mut input: BytesMut,
+    service: &Service,
+    peer: Peer,
+    subject: Option<String>,
+) {
+    let arrived = Instant::now();
+    let ticket = tokio::select! {
+        biased;
+        ticket = service.intake.enter() => Some(ticket),
+        end = Box::pin(end_of_wait(stream, &mut input)) => match end {
+            EndOfWait::HasSession => None,
+            EndOfWait::HasLeft => return,
+        },
+    };
+    let has_given_up = Client::new(stream, input, service, peer, subject).serve().await;
+    // The age of a session that has lasted says nothing about how long its client would wait.
+    if let Some(ticket) = ticket
+        && (!has_given_up || arrived.elapsed() > HANDSHAKE_TIMEOUT)
+    {
+        ticket.finish(());
+    }
+}
+
+/// Why a connection waits no longer for its turn.
+enum EndOfWait {
+    HasSession,
+    HasLeft,
+}
+
+/// What arrives meanwhile is added to `input`. Cancel safe.
+async fn end_of_wait(stream: &mut dyn Stream, input: &mut BytesMut) -> EndOfWait {
+    const READ_AHEAD_BYTES: usize = 64 << 10;
+    // On idle threads the turn comes first, so a client that closes only its sending side is served.
+    sleep(Duration::from_millis(50)).await;
+    if peek_handshake(stream, input).await.is_some_and(|request| request.session != 0) {
+        return EndOfWait::HasSession;
+    }
+    input.reserve(READ_AHEAD_BYTES / 4);
+    while input.len() < READ_AHEAD_BYTES {
+        if !matches!(stream.read_buf(input).await, Ok(1..)) {
+            return EndOfWait::HasLeft;
+        }
+    }
+    std::future::pending().await
 }
 
 /// Reads until `input` has the handshake. `None` if the client leaves, is too slow, or sends something else.

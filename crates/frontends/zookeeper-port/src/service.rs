@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use keyspaces::Keyspaces;
 use service_kit::Host;
+use serving::admission::Intake;
 use serving::{Freshness, Interruption};
 use sim_hooks::reached;
 use tokio::sync::Notify;
@@ -24,6 +25,7 @@ pub(crate) struct Service {
     pub(crate) users: etcd_machine::Reader,
     pub(crate) counters: Counters,
     pub(crate) admission: Admission,
+    pub(crate) intake: Intake,
     /// A connection waits for the next renewal.
     pub(crate) renewal_wanted: Notify,
     is_closed: AtomicBool,
@@ -41,6 +43,7 @@ impl Service {
             users: keyspaces.default_store().reader(),
             counters: Counters::default(),
             admission: Admission::default(),
+            intake: Intake::default(),
             renewal_wanted: Notify::new(),
             is_stalled: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),

@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::Mutex;
 
+use crate::admission::Intake;
+
 /// The commands in one share. They take a few times as long as the system call that ends it.
 const SHARE: usize = 256;
 
@@ -36,6 +38,8 @@ struct Account {
     spent: AtomicUsize,
     /// Its waiters are the connections that wait for the next share.
     queue: Mutex<()>,
+    /// Large requests pass it before the queue.
+    large: Intake,
 }
 
 impl FairShare {
@@ -45,14 +49,14 @@ impl FairShare {
         self.account().spent.fetch_add(commands + bytes / BYTES_PER_COMMAND, Ordering::Relaxed);
     }
 
-    /// Whether a connection must wait for its [`turn`](Self::turn) before it takes up more commands.
+    /// Whether a connection must wait for its [turn](crate::lifecycle::HangupCheck::take_turn) before it takes up more commands.
     #[inline]
     pub fn is_spent(&self) -> bool {
         self.account().is_spent()
     }
 
     /// Waits until the port has some of its share left. Cancel safe.
-    pub async fn turn(&self) {
+    pub(crate) async fn turn(&self) {
         let account = self.account();
         let _first = account.queue.lock().await;
         if account.is_spent() {
@@ -60,6 +64,14 @@ impl FairShare {
             tokio::task::yield_now().await;
             account.spent.store(0, Ordering::Relaxed);
         }
+    }
+
+    /// The same for a request that may take a whole share. Few of those make a long queue, so the newest goes first while their clients
+    /// give up. Dropping the future means that this client has.
+    pub(crate) async fn turn_of_large(&self) {
+        let ticket = self.account().large.enter().await;
+        self.turn().await;
+        ticket.finish(());
     }
 
     #[inline]

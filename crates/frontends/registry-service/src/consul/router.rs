@@ -17,6 +17,7 @@ use super::{agent, agent_info, catalog, entries, errors, health, sessions, txn};
 use crate::backend::Backend;
 use crate::handle::Registry;
 use crate::rights::Caller;
+use crate::state::State;
 
 pub(super) const BASE_PATH: &str = "/v1/";
 
@@ -67,17 +68,17 @@ static ENDPOINTS: [Endpoint; 39] = [
     get("agent/health/service/name", Optional, |call, name| Box::pin(agent_info::health_by_name(call, name))),
     put("agent/maintenance", Absent, |call, _| Box::pin(agent::set_maintenance(call, None))),
     put("agent/force-leave", Required, |call, node| Box::pin(agent::force_leave(call, node))),
-    put("agent/service/register", Absent, |call, _| Box::pin(agent::register(call))),
+    put("agent/service/register", Absent, |call, _| in_turn(call, Box::pin(agent::register(call)))),
     put("agent/service/deregister", Required, |call, id| Box::pin(agent::deregister(call, id))),
     put("agent/service/maintenance", Required, |call, id| Box::pin(agent::set_maintenance(call, Some(id)))),
     get("agent/service", Required, |call, id| Box::pin(agent_info::service(call, id))),
-    put("agent/check/register", Absent, |call, _| Box::pin(agent::register_check(call))),
+    put("agent/check/register", Absent, |call, _| in_turn(call, Box::pin(agent::register_check(call)))),
     put("agent/check/deregister", Required, |call, id| Box::pin(agent::deregister_check(call, id))),
     put("agent/check/pass", Required, |call, id| Box::pin(agent::report(call, id, Status::Passing))),
     put("agent/check/warn", Required, |call, id| Box::pin(agent::report(call, id, Status::Warning))),
     put("agent/check/fail", Required, |call, id| Box::pin(agent::report(call, id, Status::Critical))),
     put("agent/check/update", Required, |call, id| Box::pin(agent::update_check(call, id))),
-    put("catalog/register", Absent, |call, _| Box::pin(catalog::register(call))),
+    put("catalog/register", Absent, |call, _| in_turn(call, Box::pin(catalog::register(call)))),
     put("catalog/deregister", Absent, |call, _| Box::pin(catalog::deregister(call))),
     get("catalog/datacenters", Absent, |call, _| Box::pin(ready(Ok(call.json(&[&call.names.datacenter]))))),
     get("catalog/nodes", Absent, |call, _| Box::pin(catalog::nodes(call))),
@@ -210,10 +211,24 @@ async fn kv(call: &Call<'_>) -> Reply {
     let key = entries::key_of_path(call, call.argument()?).await?;
     match call.method().as_str() {
         "GET" => entries::get(call, &key).await,
-        "PUT" => entries::put(call, &key).await,
+        "PUT" if is_about_a_lock(call, &key) => entries::put(call, &key).await,
+        "PUT" => in_turn(call, Box::pin(entries::put(call, &key))).await,
         "DELETE" => entries::delete(call, &key).await,
         _ => Err(wrong_method(call, "GET, PUT or DELETE")),
     }
+}
+
+fn is_about_a_lock(call: &Call<'_>, key: &str) -> bool {
+    let is_held = |state: Arc<State>| state.entries.get(key).is_some_and(|entry| entry.session.is_some());
+    call.has("release") || call.registry.loaded().is_some_and(is_held)
+}
+
+/// For new work, which waits while the threads are saturated, so that checks and sessions are still renewed.
+fn in_turn<'c>(call: &'c Call<'c>, work: Pending<'c, Reply>) -> Pending<'c, Reply> {
+    Box::pin(async move {
+        let ticket = call.registry.intake.enter().await;
+        ticket.finish(work.await)
+    })
 }
 
 fn plain_error(error: ApiError) -> Response<Body> {

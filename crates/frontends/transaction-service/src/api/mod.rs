@@ -60,8 +60,14 @@ async fn route(term: &Arc<Term>, call: &Call) -> Result<Reply, ApiError> {
     identity.require(&[Need::User])?;
     let segments: Vec<&str> = call.head.path.trim_end_matches('/').split('/').collect();
     match (call.head.method.as_str(), &segments[..]) {
-        ("POST", ["transactions"]) => transactions::run(term, identity, call).await,
-        ("POST", ["transactions", "begin"]) => transactions::begin(term, identity, call).await,
+        ("POST", ["transactions"]) => {
+            let ticket = term.intake.enter().await;
+            ticket.finish(transactions::run(term, identity, call).await)
+        }
+        ("POST", ["transactions", "begin"]) => {
+            let ticket = term.intake.enter().await;
+            ticket.finish(transactions::begin(term, identity, call).await)
+        }
         ("POST", ["transactions", id, "operations"]) => transactions::execute(term, identity, id, call).await,
         ("POST", ["transactions", id, "enlist"]) => transactions::enlist(term, identity, id, call).await,
         ("POST", ["transactions", id, "commit"]) => transactions::commit(term, identity, id, call).await,

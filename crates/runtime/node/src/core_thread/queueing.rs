@@ -65,7 +65,10 @@ impl<P: Driven> CoreThread<P> {
             return self.admit_with(now, write, pass);
         }
         // What overtakes is not counted, or a long import would use up the room of the clients' large writes.
-        let Some(arrival) = self.arrival_of(now, &write) else { return self.admit(now, write) };
+        let Some(arrival) = self.arrival_of(now, &write) else {
+            self.queue.engage(now.mono);
+            return self.admit(now, write);
+        };
         planted!(RefusedWriteRuns => return self.admit(now, write.refuse_and_keep()));
         // Each connection has one write under way, and reads no more meanwhile. So only a crowd of connections or streams gets here.
         if self.queue.len() >= WRITES_OUTSTANDING_MAX {

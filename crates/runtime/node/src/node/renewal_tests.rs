@@ -14,6 +14,7 @@ use crate::{Binding, Node, ProposeError, ReadError, Source, Undone};
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const RENEW: Bytes = Bytes::from_static(b"renew");
+const OVERTAKING: &str = "overtaking";
 const REVOKE: Bytes = Bytes::from_static(b"revoke");
 
 /// Counts questions, and can stall one batch between two meetings at `barrier`.
@@ -69,8 +70,8 @@ impl Binding for Stalling {
         }
     }
 
-    fn is_queued(_: &Append, _: bool) -> bool {
-        true
+    fn is_queued(command: &Append, _: bool) -> bool {
+        *command != OVERTAKING
     }
 
     fn before_apply(&mut self, _: &mut Toy) {
@@ -125,6 +126,30 @@ async fn a_stalled_deletion_holds_back_only_the_renewals_in_its_range() {
         are_answered_during("-rs".into(), questions(Duration::from_millis(500))).await,
         [false, false]
     );
+}
+
+/// All writes to `system` overtake, and its services hold their new work back only while the queue is engaged.
+#[sim_test::test(multi_thread)]
+async fn a_write_that_overtakes_a_stalled_entry_engages_the_queue() {
+    let directory = tempfile::tempdir().unwrap();
+    let binding =
+        Stalling { questions: Arc::default(), stalls: Arc::default(), barrier: Arc::new(Barrier::new(2)) };
+    let (_node, handle) = Node::start(&configs(directory.path(), 1)[0], binding.clone()).unwrap();
+    handle.propose(&OVERTAKING.into(), WAIT_MAX).await.unwrap();
+    assert!(!handle.is_lagging());
+    binding.stalls.store(true, Ordering::SeqCst);
+    let writer = handle.clone();
+    let slow = tokio::spawn(async move { writer.propose(&OVERTAKING.into(), WAIT_MAX).await });
+    tokio::task::block_in_place(|| binding.barrier.wait());
+
+    for _ in 0..2 {
+        handle.propose(&OVERTAKING.into(), Duration::from_millis(200)).await.unwrap_err();
+    }
+    let was_lagging = handle.is_lagging();
+    binding.barrier.wait();
+    slow.await.unwrap().unwrap();
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert!(was_lagging && !handle.is_lagging());
 }
 
 #[sim_test::test(multi_thread)]

@@ -6,12 +6,14 @@
 //! - WorkConserving  No write waits while there is room.
 
 mod fair_queue;
+mod intake;
 mod limiter;
 mod prefixes;
 mod tenant;
 mod window;
 
 pub use fair_queue::{Flow, Priority, UnknownPriority};
+pub use intake::{Intake, Ticket};
 pub use limiter::{Limiter, Permit};
 pub use prefixes::{PrefixError, Prefixes};
 pub use tenant::Tenant;

@@ -6,10 +6,11 @@ use std::time::Duration;
 use bytes::BufMut;
 use futures_util::FutureExt;
 use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio::time::{Instant, Sleep, sleep_until, timeout};
+use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout};
 
 use super::socket::HOLD;
 use super::{Abandonment, Lifecycle};
+use crate::FairShare;
 
 /// Most requests have ended before the first look at their socket.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -22,6 +23,9 @@ const SILENT_CHECKS_MIN: u32 = 3;
 
 /// How much is read in search of the end of the stream.
 const READ_AHEAD_BYTES: usize = 1 << 20;
+
+/// With this much input, a connection has a large request or a long pipeline.
+const LARGE_INPUT_BYTES: usize = 4 << 10;
 
 /// A connection's check for a client that has left.
 ///
@@ -36,7 +40,7 @@ pub struct HangupCheck {
     /// The pauses that [`left_during_pause`](HangupCheck::left_during_pause) has dealt with.
     pauses: u64,
     abandonment: Abandonment,
-    /// The end of the stream was found after a pause, behind requests that had been read before it.
+    /// The end of the stream was found after a pause or a long wait for the thread, behind requests that have not run.
     has_ended: bool,
 }
 
@@ -47,7 +51,7 @@ impl HangupCheck {
         HangupCheck { shared_timer: None, set_at: None, lifecycle, pauses, abandonment, has_ended: false }
     }
 
-    /// Whether the client is known to have left during a pause. From then on, a write that asks for a reply must be dropped.
+    /// Whether the client is known to have left during a pause or a wait for its turn. From then on, a write that asks for a reply must be dropped.
     #[inline]
     pub fn has_left(&self) -> bool {
         self.has_ended || self.abandonment.is_marked()
@@ -76,6 +80,27 @@ impl HangupCheck {
         };
         self.has_ended |= Box::pin(timeout(HOLD, has_ended)).await.unwrap_or(false);
         self.has_left()
+    }
+
+    /// Waits for a turn on a thread whose `share` is spent, with `waiting_bytes` of input. The wait of a large request also ends if its
+    /// client gives up, and [`has_left`](HangupCheck::has_left) then holds.
+    ///
+    /// What arrives meanwhile is added to `input`.
+    pub async fn take_turn(
+        &mut self,
+        share: &FairShare,
+        waiting_bytes: usize,
+        stream: &mut (impl AsyncRead + Unpin),
+        input: &mut (impl BufMut + AsRef<[u8]>),
+    ) {
+        if waiting_bytes < LARGE_INPUT_BYTES || self.has_ended {
+            return share.turn().await;
+        }
+        tokio::select! {
+            biased;
+            () = Box::pin(share.turn_of_large()) => {}
+            () = Box::pin(closed_after_silence(stream, input)) => self.has_ended = true,
+        }
     }
 
     /// Returns once the client sends no more, while `is_leaderless` or just after a pause. The caller then drops the request, which would
@@ -126,6 +151,24 @@ impl HangupCheck {
     }
 }
 
+/// Returns if the client has waited after its last byte, and then closed its side.
+async fn closed_after_silence(
+    stream: &mut (impl AsyncRead + Unpin),
+    input: &mut (impl BufMut + AsRef<[u8]>),
+) {
+    sleep(CHECK_INTERVAL).await;
+    let mut was_silent = false;
+    while input.as_ref().len() < READ_AHEAD_BYTES {
+        match timeout(SILENT_CHECKS_MIN * CHECK_INTERVAL, stream.read_buf(input)).await {
+            Err(_) => was_silent = true,
+            Ok(Ok(1..)) => was_silent = false,
+            Ok(_) if was_silent => return,
+            Ok(_) => break,
+        }
+    }
+    std::future::pending().await
+}
+
 #[cfg(test)]
 mod tests {
     use std::pin::pin;
@@ -154,6 +197,27 @@ mod tests {
                 () = check.abandoned(&mut stream, &mut input, || false, is_congested) => assert!(is_dropped),
                 () = close => assert!(!is_dropped),
             }
+        }
+    }
+
+    #[sim_test::test]
+    async fn a_large_request_loses_its_turn_only_if_its_client_has_waited_before_it_closed() {
+        for (open_for, has_left) in [(Duration::ZERO, false), (Duration::from_millis(300), true)] {
+            let share = FairShare::default();
+            share.spend(1_000, 0);
+            let mut ahead = pin!(share.turn());
+            assert!(ahead.as_mut().now_or_never().is_none());
+            let mut check = HangupCheck::new(&Tasks::default().lifecycle(), Abandonment::default());
+            let (mut stream, client) = tokio::io::duplex(1);
+            let mut input = Vec::new();
+            let others = async {
+                sleep(open_for).await;
+                drop(client);
+                sleep(Duration::from_secs(1)).await;
+                ahead.await;
+            };
+            tokio::join!(check.take_turn(&share, LARGE_INPUT_BYTES, &mut stream, &mut input), others);
+            assert_eq!(check.has_left(), has_left);
         }
     }
 
