@@ -118,14 +118,14 @@ async fn fetch(
     let own_conditions =
         stale.as_ref().map(|entry| swap_conditions(&mut request.head.headers, entry.validators()));
     let requested_at = now();
-    let mut response = forward(client, route, request, trail).await?;
+    let mut response = forward(client, route, request, trail, None).await?;
     if let Some(own) = own_conditions {
         swap_conditions(&mut request.head.headers, own);
     }
     let is_unmodified = response.status() == StatusCode::NOT_MODIFIED;
     if stale.take_if(|entry| is_unmodified && !entry.is_selected_by(response.headers())).is_some() {
         drop(response);
-        response = forward(client, route, request, trail).await?;
+        response = forward(client, route, request, trail, None).await?;
     }
     let times = (requested_at, now(), SystemTime::now());
     let fits = response.body().size_hint().lower() <= BODY_BYTES_MAX as u64;

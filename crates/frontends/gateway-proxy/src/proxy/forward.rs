@@ -46,11 +46,13 @@ struct Call<'a> {
     tried: Vec<BackendId>,
 }
 
+/// Takes one of the route's slots, unless the request has a `slot` already.
 pub(super) async fn forward(
     client: &Client,
     route: &ActiveRoute,
     request: &mut Outgoing,
     trail: &mut Trail,
+    slot: Option<RouteSlot>,
 ) -> Result<Response<Content>, Refusal> {
     // A body of unknown length may be a stream that waits for the response, unless the method is idempotent.
     let is_idempotent = request.head.method.is_idempotent();
@@ -60,7 +62,7 @@ pub(super) async fn forward(
     if let Some(body) = request.body.as_mut().filter(is_worth_reading) {
         Box::pin(body.buffer(REPLAY_BYTES_MAX, &client.shared.spool_space.memory)).await?;
     }
-    let slot = route.enter(request.client_ip)?;
+    let slot = slot.map_or_else(|| route.enter(request.client_ip), Ok)?;
     let finished = match (&route.replicas, &route.pools[..]) {
         (None, [only]) => Call::new(client, route, only, request, trail).run().await?,
         (None, _) => Box::pin(call_services(client, route, request, trail, Err(Refusal::NoBackend))).await?,

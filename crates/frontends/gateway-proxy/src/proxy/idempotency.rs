@@ -33,7 +33,7 @@ use super::content::Content;
 use super::context::{Client, Outgoing, Trail};
 use super::forward::forward;
 use crate::message::{Refusal, is_stream, names_connection_scheme};
-use crate::routing::ActiveRoute;
+use crate::routing::{ActiveRoute, RouteSlot};
 use crate::upstream::Recorder;
 use crate::util::network_of;
 
@@ -108,12 +108,15 @@ pub(super) async fn serve(
     };
     let content = [head.method.as_str().as_bytes(), host.as_bytes(), uri.as_bytes(), payload];
     let group = balancing::hash(network_of(request.client_ip).to_string().as_bytes()) % CLIENT_GROUPS;
+    // The slot comes first. Otherwise each request that a full route refuses would cost two writes, and delay those that it serves.
+    let slot = route.try_enter(request.client_ip);
     let claim = ClaimRequest {
         key: key.digest,
         caller: Some(key.caller),
         fingerprint: digest(content.into_iter().chain(key.credentials.iter().map(Vec::as_slice))),
         owner: format!("{}/{group}/{:032x}", route.settings.name, rand::random::<u128>()),
         ttl_seconds: u32::try_from(key.ttl.as_secs().max(1)).unwrap_or(u32::MAX),
+        read_only: slot.is_none(),
     };
     let (client, route, mut request) = (
         client.clone(),
@@ -124,7 +127,7 @@ pub(super) async fn serve(
     let trace = trace_spans::current();
     let task = tokio::spawn(async move {
         let (_draining_waits, mut trail) = (client.shared.stats.connections.enter(), Trail::default());
-        (run_once(&client, &route, &mut request, claim, &mut trail, trace).await, trail)
+        (run_once(&client, &route, &mut request, claim, slot, &mut trail, trace).await, trail)
     });
     let result;
     (result, *trail) = task.await.map_err(|_| Refusal::BackendFailed)?;
@@ -136,6 +139,7 @@ async fn run_once(
     route: &ActiveRoute,
     request: &mut Outgoing,
     claim: ClaimRequest,
+    slot: Option<RouteSlot>,
     trail: &mut Trail,
     trace: Option<trace_spans::Context>,
 ) -> Result<Response<Content>, Refusal> {
@@ -150,6 +154,7 @@ async fn run_once(
     let claimed = step("claim idempotency key").scope(pin!(link.claim(claim))).await;
     match claimed {
         Ok(Claim::Granted) => {}
+        Ok(Claim::Unclaimed) => return Err(route.overloaded()),
         Ok(Claim::Mismatch) => return Err(Refusal::KeyMismatch),
         Ok(Claim::Running) => return Err(Refusal::KeyInUse),
         Ok(Claim::Finished { .. }) if request.is_private => return Err(Refusal::NotReplayable),
@@ -165,7 +170,7 @@ async fn run_once(
             return Err(Refusal::StoreUnavailable);
         }
     }
-    let result = match forward(client, route, request, trail).await {
+    let result = match forward(client, route, request, trail, slot).await {
         Ok(response) if request.is_private => Ok(response),
         Ok(response) if is_stream(response.headers()) => return Ok(pass_stream(client, finish, response)),
         Ok(response) => read_ahead(response).await,

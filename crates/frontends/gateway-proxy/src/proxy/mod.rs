@@ -164,7 +164,7 @@ async fn dispatch(
         .then(|| caching::key(client, route, request));
     let response = match idempotency_key {
         Some(key) => Box::pin(idempotency::serve(client, route, request, key, trail)).await?,
-        None => forward::forward(client, route, request, trail).await?,
+        None => forward::forward(client, route, request, trail, None).await?,
     };
     if let Some(key) = changed.filter(|_| response.status().as_u16() < 400) {
         caching::invalidate(client, route, &key, request.target.host(), response.headers());

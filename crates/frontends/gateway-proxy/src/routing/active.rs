@@ -126,8 +126,18 @@ impl ActiveRoute {
 
     /// Takes one of the route's slots for concurrent requests.
     pub(crate) fn enter(&self, client: IpAddr) -> Result<RouteSlot, Refusal> {
-        let slot = self.holders.enter(&self.stats.in_flight, self.settings.max_concurrent.into(), client);
-        slot.ok_or(Refusal::Overloaded).inspect_err(|_| self.stats.overloaded.add(1))
+        self.try_enter(client).ok_or_else(|| self.overloaded())
+    }
+
+    /// The same for a request that may still be answered without a slot.
+    pub(crate) fn try_enter(&self, client: IpAddr) -> Option<RouteSlot> {
+        self.holders.enter(&self.stats.in_flight, self.settings.max_concurrent.into(), client)
+    }
+
+    /// Counts a request that is refused for want of a slot.
+    pub(crate) fn overloaded(&self) -> Refusal {
+        self.stats.overloaded.add(1);
+        Refusal::Overloaded
     }
 
     /// What the route's policy hashes, or 0 if it hashes nothing.

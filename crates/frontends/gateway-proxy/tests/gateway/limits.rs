@@ -87,6 +87,28 @@ async fn an_idempotency_key_is_forwarded_once_and_then_replayed() {
 }
 
 #[sim_test::test]
+async fn a_full_route_refuses_a_new_key_without_a_write_and_still_replays_an_old_one() {
+    let fixture = Fixture::start().await;
+    let backend = Backend::start(|request| async move {
+        if request.method() == "GET" { pending().await } else { reply(201, &[], "made") }
+    })
+    .await;
+    fixture.register(backend.port).await;
+    fixture.route(json!({ "idempotency": "required", "max_concurrent": 1, "timeout": 0 })).await;
+    let post = async |key| fixture.send("POST", "/", &[("idempotency-key", key)], "").await.into_body();
+    assert_eq!(post("old").await, "made");
+    let mut waiting = TcpStream::connect(fixture.address).await.unwrap();
+    waiting.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
+    until(|| backend.count() == 2).await;
+
+    let system = fixture.cluster.host.system().unwrap();
+    let revision = system.revision();
+    assert!(post("new").await.contains("overloaded"));
+    assert_eq!(post("old").await, "made");
+    assert_eq!(system.revision(), revision);
+}
+
+#[sim_test::test]
 async fn a_keyed_request_goes_on_when_its_client_leaves() {
     let fixture = Fixture::start().await;
     let release = Arc::new(Notify::new());

@@ -52,6 +52,18 @@ struct IdempotencyRow {
     response: Option<StoredResponse>,
 }
 
+impl IdempotencyRow {
+    /// The answer to this claim if the key has the row `first` already.
+    fn after(&self, first: IdempotencyRow) -> Claim {
+        match first.response {
+            _ if first.fingerprint != self.fingerprint => Claim::Mismatch,
+            Some(response) => Claim::Finished { response },
+            None if first.owner == self.owner => Claim::Granted,
+            None => Claim::Running,
+        }
+    }
+}
+
 /// The outcome of a conditional write.
 enum Swap {
     Done,
@@ -124,12 +136,17 @@ impl Local {
     /// repeated across an upgrade always meets its first claim, and the fingerprint keeps the response from other callers.
     pub(crate) async fn claim(&self, request: ClaimRequest) -> Result<Claim, ApiError> {
         let (store, key) = (self.host.system()?, format!("{IDEMPOTENCY_PREFIX}{}", request.key));
-        let lease = self.lease(&store, Duration::from_secs(request.ttl_seconds.into())).await?;
         let own = IdempotencyRow { fingerprint: request.fingerprint, owner: request.owner, response: None };
         let (own_key, rivals) = match request.caller.filter(|_| self.host.has(Feature::GatewaySites)) {
             Some(caller) => (format!("{key}/{caller}"), ops::key_range(key)),
             None => (key.clone(), RangeRequest { limit: 1, ..ops::prefix_range(format!("{key}/")) }),
         };
+        if request.read_only {
+            store.barrier().await?;
+            let first = store.get_local(own_key)?.or(store.range_local(&rivals)?.1.kvs.pop());
+            return first.map_or(Ok(Claim::Unclaimed), |pair| Ok(own.after(decode(&pair)?)));
+        }
+        let lease = self.lease(&store, Duration::from_secs(request.ttl_seconds.into())).await?;
         let no_rival = Compare { range_end: rivals.range_end.clone(), ..ops::absent(rivals.key.clone()) };
         let claim = TxnRequest {
             compare: vec![ops::absent(own_key.clone()), no_rival],
@@ -139,13 +156,7 @@ impl Local {
         let Swap::Lost(Some(pair)) = self.attempt(&store, claim).await? else {
             return Ok(Claim::Granted);
         };
-        let first: IdempotencyRow = decode(&pair)?;
-        Ok(match first.response {
-            _ if first.fingerprint != own.fingerprint => Claim::Mismatch,
-            Some(response) => Claim::Finished { response },
-            None if first.owner == own.owner => Claim::Granted,
-            None => Claim::Running,
-        })
+        Ok(own.after(decode(&pair)?))
     }
 
     pub(crate) async fn finish(&self, request: FinishRequest) -> Result<(), ApiError> {

@@ -68,6 +68,9 @@ pub struct ClaimRequest {
     /// `ROUTE/CLIENT/NONCE`. It is unique to the request, so that a claim whose answer was lost can be repeated.
     pub owner: String,
     pub ttl_seconds: u32,
+    /// Only asks for an earlier claim, because the route is full. A member of 0.7.0 ignores this, and may grant the key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub read_only: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -80,6 +83,8 @@ pub enum Claim {
     Mismatch,
     /// The first request is running, or its gateway died.
     Running,
+    /// The key is free, and the request was read-only.
+    Unclaimed,
     Finished {
         response: StoredResponse,
     },
