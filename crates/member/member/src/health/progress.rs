@@ -8,6 +8,8 @@ use types::Slot;
 /// The limits are in election timeouts, of at least this length.
 const UNIT_MIN: Duration = Duration::from_secs(1);
 const CUT_OFF_UNITS: u32 = 3;
+/// The same once an election has begun. A quorum has then answered the pre-vote, and its votes may be waiting for slow disks.
+const ELECTION_UNITS: u32 = 10;
 const STALLED_UNITS: u32 = 5;
 const STUCK_UNITS: u32 = 10;
 /// A client whose write has timed out repeats it within this time, and then still waits.
@@ -20,6 +22,8 @@ const START_UNITS: u32 = 10;
 pub struct Sample {
     pub has_caught_up: bool,
     pub has_leader: bool,
+    /// `None` under BFT, where a replica raises its epoch without a pre-vote.
+    pub epoch: Option<u64>,
     pub durable: Slot,
     pub applied: Slot,
     /// It has entries to sync or to apply.
@@ -38,6 +42,8 @@ pub struct Progress {
     unit: Duration,
     last: Sample,
     leaderless_for: Duration,
+    /// The epoch in which it last knew a leader.
+    led_epoch: Option<u64>,
     unmoved_for: Duration,
     /// What another replica had applied `behind_for` ago.
     target: Slot,
@@ -68,6 +74,9 @@ impl Progress {
         let extended = |so_far, goes_on| if goes_on { so_far + elapsed } else { Duration::ZERO };
         let has_moved = (now.durable, now.applied) != (self.last.durable, self.last.applied);
         self.leaderless_for = extended(self.leaderless_for, !now.has_leader);
+        if now.has_leader {
+            self.led_epoch = now.epoch;
+        }
         self.unmoved_for = extended(self.unmoved_for, now.has_work && !has_moved);
         self.unasked_for = extended(self.unasked_for, !now.has_requests);
         let is_asked =
@@ -95,7 +104,8 @@ impl Progress {
     }
 
     pub fn outage(&self) -> Option<Outage> {
-        let is_cut_off = self.last.has_caught_up && self.leaderless_for >= CUT_OFF_UNITS * self.unit;
+        let units = if self.last.epoch == self.led_epoch { CUT_OFF_UNITS } else { ELECTION_UNITS };
+        let is_cut_off = self.last.has_caught_up && self.leaderless_for >= units * self.unit;
         is_cut_off.then_some(Outage::CutOff).or(self.is_stalled.then_some(Outage::Stalled))
     }
 
@@ -164,6 +174,15 @@ mod tests {
         assert!(after(9, restarted).is_starting() && !after(10, restarted).is_starting());
         assert!(after(600, Sample { has_leader: true, ..restarted }).is_starting(), "a long replay");
         assert!(after(600, Sample { is_served_elsewhere: true, ..restarted }).is_starting());
+    }
+
+    #[test]
+    fn an_election_that_has_begun_gets_time_for_slow_disks() {
+        for (epoch, seconds, is_cut_off) in [(1, 3, true), (2, 9, false), (2, 10, true)] {
+            let mut progress = after(1, Sample { epoch: Some(1), ..at(1, 1) });
+            progress.observe(Sample { has_leader: false, epoch: Some(epoch), ..at(1, 1) }, seconds * SECOND);
+            assert_eq!(progress.outage().is_some(), is_cut_off, "epoch {epoch}, after {seconds} s");
+        }
     }
 
     #[test]

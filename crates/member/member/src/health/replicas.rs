@@ -190,6 +190,7 @@ fn sample(group: &RunningGroup, peers: &Peers) -> Sample {
     Sample {
         has_caught_up: group.node.waiting().is_none(),
         has_leader: status.leader.is_some(),
+        epoch: group.node.trusts_peers().then_some(status.epoch.number),
         durable: status.durable,
         applied: status.applied,
         has_work: is_syncing || is_applying,
