@@ -79,6 +79,9 @@ fn run(cli: Cli) -> Outcome {
     ) {
         pages::stay_small();
     }
+    if matches!(command, Command::Serve(_) | Command::Proxy(_) | Command::Gateway(_) | Command::Agent(_)) {
+        process_kit::report_hung_files();
+    }
     match command {
         Command::Init(args) => init::run(&args),
         Command::Deploy(args) => deploy::run(client.credentials, &args),

@@ -25,7 +25,7 @@ pub fn of(settings: &Settings, running: &Config) -> Option<Rehearsal> {
     let named = flags::all().filter(|flag| flag.name.ends_with("-file")).map(|flag| settings.text(flag.name));
     let token_keys = settings.text("auth-token").split([',', '=']).skip(1);
     let mut files = named.chain(token_keys).chain(settings.file.as_deref()).map(Path::new);
-    if files.any(|file| file.exists() && !file.is_file()) {
+    if files.any(|file| os::watched(file, Path::metadata).is_ok_and(|it| !it.is_file())) {
         return None;
     }
     let inputs = Arc::new((settings.sources(), running.clone()));

@@ -2,12 +2,14 @@
 //!
 //! The runtimes' loops and the audit log are on the requests' path, so this crate is optimised for speed.
 
+mod hung_files;
 mod logger_names;
 pub mod logging;
 pub mod notify;
 mod resources;
 mod signals;
 
+pub use hung_files::report_hung_files;
 pub use resources::{block_on, raise_file_limit, server_runtime};
 pub use signals::shutdown_requested;
 

@@ -1,6 +1,6 @@
 //! The flags that name certificates, for clients and for peers alike.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tls::{Options, Version};
@@ -124,8 +124,9 @@ impl Certificates {
             let why = "this member listens without TLS; use https:// URLs";
             warn_about(settings, &[&unused[..], &[flags.allowed_cn, flags.allowed_hostname]].concat(), why);
             // While a cluster moves to TLS, other members may have https:// URLs already.
-            let can_dial =
-                flags.dials && is_given && options.cert_file.as_ref().is_some_and(|path| path.exists());
+            let can_dial = flags.dials
+                && is_given
+                && options.cert_file.as_ref().is_some_and(|path| os::watched(path, Path::exists));
             return Ok(can_dial.then_some(Certificates::Given(options)));
         };
         let checks = [flags.crl, flags.allowed_cn, flags.allowed_hostname];

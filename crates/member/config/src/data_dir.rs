@@ -86,7 +86,9 @@ fn with_data(settings: &Settings, base: &Path, preferred: &Path) -> Vec<PathBuf>
         let paths =
             patterns.iter().flat_map(|pattern| names.iter().map(|name| base.join(expand(pattern, name))));
         let mut found: Vec<PathBuf> = Vec::new();
-        for path in [preferred.to_owned()].into_iter().chain(paths).filter(|path| holds_member(path)) {
+        for path in
+            [preferred.to_owned()].into_iter().chain(paths).filter(|path| os::watched(path, holds_member))
+        {
             if !found.iter().any(|known| fs::canonicalize(known).ok() == fs::canonicalize(&path).ok()) {
                 found.push(path);
             }

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use report::input::{InputError, read_bytes};
+use report::input::read_bytes;
 use serving::login::Jwt;
 
 use super::settings::Settings;
@@ -69,10 +69,7 @@ impl JwtOptions {
         let read = |path: &PathBuf| {
             let failed =
                 |error| Failure::new(format_args!("--auth-token: cannot read {}: {error}", path.display()));
-            File::open(path)
-                .map_err(InputError::from)
-                .and_then(|file| read_bytes(file, KEY_BYTES_MAX))
-                .map_err(failed)
+            os::watched(path, |path| read_bytes(File::open(path)?, KEY_BYTES_MAX)).map_err(failed)
         };
         let private = self.private.as_ref().map(read).transpose()?;
         let public = self.public.as_ref().map(read).transpose()?;

@@ -7,6 +7,7 @@
 //! raw `fsync`: on macOS only `F_FULLFSYNC` flushes the drive's cache, and the standard library issues it.
 
 mod blocking_call;
+mod file_access;
 #[cfg(all(target_os = "linux", any(test, not(feature = "portable"))))]
 mod linux;
 mod log_file;
@@ -18,6 +19,7 @@ mod usage;
 mod wakeup;
 
 pub use blocking_call::BlockingCall;
+pub use file_access::{hung_file, watched};
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 pub use linux::*;
 pub use log_file::LogFile;

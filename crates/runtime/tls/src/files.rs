@@ -85,7 +85,7 @@ fn missing(path: &Path, bytes: &[u8], what: &'static str) -> TlsError {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    fs::read(path).map_err(|source| TlsError::Read { path: path.to_owned(), source })
+    os::watched(path, fs::read).map_err(|source| TlsError::Read { path: path.to_owned(), source })
 }
 
 pub(crate) fn unusable(path: &Path, reason: impl ToString) -> TlsError {

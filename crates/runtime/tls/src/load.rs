@@ -77,6 +77,11 @@ pub(crate) fn expiry(options: &Options) -> Option<SystemTime> {
     chain_expires_at(&chain, &authorities(options))
 }
 
+/// The certificate that is shown, if there is one.
+pub(crate) fn leaf(options: &Options) -> Option<Certificate> {
+    Certificate::parse(&files::certificates(options.cert_file.as_ref()?).ok()?[0]).ok()
+}
+
 /// Checks that the certificate in `cert_file`, if there is one, is valid by this machine's clock.
 ///
 /// # Errors

@@ -3,6 +3,7 @@
 //! The files are read on a thread of their own, because their mount may hang. The last configuration then stays in use.
 
 use std::fs;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -11,7 +12,9 @@ use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
 use types::sync::lock;
 
-use crate::load::{authorities, check_dates, client, expiry, files, server};
+use crate::certificate::Certificate;
+use crate::load::{authorities, check_dates, client, expiry, files, leaf, server};
+use crate::names::check_host;
 use crate::{Options, TlsError};
 
 /// How often the files are looked at, at most.
@@ -49,6 +52,7 @@ struct State<C> {
     /// Until when that is good.
     expires_at: Option<SystemTime>,
     authorities: Vec<CertificateDer<'static>>,
+    leaf: Option<Certificate>,
     /// Why the files as they are now cannot be used.
     failure: Option<String>,
     /// Whether the files were refused only for the certificate's dates, so that time alone can make them usable.
@@ -64,6 +68,14 @@ impl Tls<ServerConfig> {
     /// [`TlsError`] names the file.
     pub fn accepting(options: Options) -> Result<Tls<ServerConfig>, TlsError> {
         Tls::open(options, server)
+    }
+
+    /// Whether a client that expects `host` would refuse the certificate for its names.
+    pub fn lacks_name(&self, host: &str) -> bool {
+        lock(&self.source.state)
+            .leaf
+            .as_ref()
+            .is_some_and(|leaf| check_host(leaf, &[host.to_owned()]).is_err())
     }
 
     /// Whether this port accepts certificates of any name from an authority that `other` trusts too.
@@ -91,7 +103,9 @@ impl<C: Send + Sync + 'static> Tls<C> {
         let stamps = stamps(&options);
         let latest = Arc::new(load(&options)?);
         let (expires_at, authorities) = (expiry(&options), authorities(&options));
-        let state = State { latest, expires_at, authorities, failure: None, is_deferred: false, stamps };
+        let leaf = leaf(&options);
+        let state =
+            State { latest, expires_at, authorities, leaf, failure: None, is_deferred: false, stamps };
         Ok(Tls {
             source: Arc::new(Source { options, load, state: Mutex::new(state) }),
             last_look: Mutex::new(Look { at: Instant::now(), call: None }),
@@ -165,6 +179,7 @@ impl<C> Source<C> {
         let loaded = (self.load)(&self.options);
         let dates = if is_in_date && loaded.is_ok() { check_dates(&self.options) } else { Ok(()) };
         let (expires_at, authorities) = (expiry(&self.options), authorities(&self.options));
+        let leaf = leaf(&self.options);
 
         let mut state = lock(&self.state);
         state.is_deferred = dates.is_err();
@@ -172,6 +187,7 @@ impl<C> Source<C> {
             Ok(latest) => {
                 (state.latest, state.failure) = (Arc::new(latest), None);
                 (state.expires_at, state.authorities) = (expires_at, authorities);
+                state.leaf = leaf;
                 tracing::info!(cert = ?self.options.cert_file, "certificates changed: the new ones are in use");
             }
             Err(error) if state.failure == Some(error.to_string()) => {}
@@ -185,6 +201,8 @@ impl<C> Source<C> {
 }
 
 fn stamps(options: &Options) -> Vec<Option<(SystemTime, u64)>> {
-    let stamp = |path| fs::metadata(path).ok().and_then(|file| Some((file.modified().ok()?, file.len())));
-    files(options).map(stamp).collect()
+    let stamp = |path: &Path| {
+        os::watched(path, fs::metadata).ok().and_then(|file| Some((file.modified().ok()?, file.len())))
+    };
+    files(options).map(|path| stamp(path)).collect()
 }

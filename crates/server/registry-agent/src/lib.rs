@@ -132,7 +132,7 @@ pub async fn run(
 /// Earlier releases needed no directory, so a default one that cannot be used does not stop the agent.
 fn open_data_dir(config: &Config) -> Result<Option<DataDir>, Failure> {
     let path = config.data_dir.clone().unwrap_or_else(|| format!("{}.agent", config.machine.name).into());
-    let error = match DataDir::open(&path) {
+    let error = match os::watched(&path, DataDir::open) {
         Ok(opened) => return Ok(Some(opened)),
         Err(error) => error,
     };

@@ -42,7 +42,7 @@ pub enum InputError {
 /// # Errors
 /// The file cannot be read, is larger than `bytes_max`, or is neither UTF-8 nor UTF-16.
 pub fn read_text_file(path: &Path, bytes_max: u64) -> Result<String, InputError> {
-    let text = decode(&read_bytes(File::open(path)?, bytes_max)?)?;
+    let text = decode(&os::watched(path, |path| read_bytes(File::open(path)?, bytes_max))?)?;
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 

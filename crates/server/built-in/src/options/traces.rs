@@ -62,7 +62,7 @@ fn add_headers(settings: &Settings, export: Option<&mut ExportUrl>) -> Result<()
     }
     let failure = |why: String| Failure::new(format_args!("{}: {why}", settings.cite(HEADERS_FILE)));
     let export = export.ok_or_else(|| failure("it needs --trace-export".to_owned()))?;
-    let text =
-        std::fs::read_to_string(path).map_err(|error| failure(format!("cannot read the file: {error}")))?;
+    let text = os::watched(path.as_ref(), std::fs::read_to_string)
+        .map_err(|error| failure(format!("cannot read the file: {error}")))?;
     export.add_headers(&text).map_err(|line| failure(format!("line {line} is not of the form `Name: value`")))
 }

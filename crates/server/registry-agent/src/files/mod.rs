@@ -125,7 +125,7 @@ impl Files {
 
 /// Leaves out the lock files of Emacs and the resource forks of macOS.
 fn expand(path: &Path) -> io::Result<Vec<PathBuf>> {
-    if !fs::metadata(path)?.is_dir() {
+    if !os::watched(path, fs::metadata)?.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
     let mut files = Vec::new();
