@@ -11,9 +11,10 @@ from pathlib import Path
 
 import machine
 from machine import check, eventually, expect_failure, run
-from unit import ENVIRONMENT, UNIT, drop_in, restart
+from unit import ENVIRONMENT, UNIT, drop_in, restart, state
 
 CLUSTER = Path("/scratch/cluster")
+CONFIGURATION = Path("/etc/althing.yaml")
 SSH = Path("/root/.ssh")
 SSH_LOG = Path("/run/sshd.log")
 SUDOERS = Path("/etc/sudoers")
@@ -43,6 +44,8 @@ def main() -> int:
     install(althing)
     start_openssh()
     check_login()
+    check_broken_configuration()
+    check_hung_certificate()
     check_variables()
     check_backups_without_credentials()
     check_sandbox_and_flags()
@@ -83,6 +86,41 @@ def check_login() -> None:
     check(logins == 2, f"the jump host and the machine got {logins} logins")
     restart()
     print("a user with sudo deploys in one login, and the member starts")
+
+
+def check_broken_configuration() -> None:
+    """`--restart` needs three members, so the runbook in docs/operating/deploy.md tries that."""
+    good = CONFIGURATION.read_bytes()
+    for broken in [good + b"max-txn-ops: many\n", b"name: [\xff\n"]:
+        CONFIGURATION.write_bytes(broken)
+        expect_failure(lambda: run("systemctl", "restart", "althing"), "althing.service")
+        expect_failure(deploy, "--force")
+        deploy("--force")
+        check(CONFIGURATION.read_bytes() == good, "the broken file has stayed")
+        eventually(lambda: run("systemctl", "is-active", "althing"))
+    # This holds systemd's new process before it changes its user, where `deploy` may meet a member that keeps restarting.
+    run("mkfifo", "/run/input")
+    holding = drop_in("holding", "StandardInput=file:/run/input")
+    run("systemctl", "restart", "--no-block", "althing")
+    eventually(lambda: check(state("SubState") == "start", "it is not starting"))
+    deploy()
+    holding.unlink()
+    restart()
+    print("the mended configuration replaces one with which the member cannot start")
+
+
+def check_hung_certificate() -> None:
+    certificate = Path("/etc/althing/peer.pem")
+    run("systemctl", "stop", "althing")
+    kept = certificate.rename(certificate.with_suffix(".kept"))
+    run("mkfifo", "--mode=644", certificate)
+    run("systemctl", "start", "--no-block", "althing")
+    eventually(lambda: check(f"waiting for {certificate}" in state("StatusText"), "systemd does not name the file"))
+    with certificate.open("w") as pipe:
+        pipe.write(kept.replace(certificate).read_text())
+    eventually(lambda: run("systemctl", "is-active", "althing"))
+    eventually(lambda: check("waiting" not in state("StatusText"), "the status stays"))
+    print("a member names the certificate that hangs, and starts once that answers")
 
 
 def check_variables() -> None:
@@ -141,8 +179,8 @@ def init(*arguments: str) -> None:
     run("althing", "init", *arguments, cwd=CLUSTER)
 
 
-def deploy() -> str:
-    return run("sh", "-c", "./deploy 2>&1", cwd=CLUSTER)
+def deploy(flags: str = "") -> str:
+    return run("sh", "-c", f"./deploy {flags} 2>&1", cwd=CLUSTER)
 
 
 def is_alerting() -> bool:

@@ -18,7 +18,8 @@ read_service() {
     GROUP=$(setting Group)
     [ -n "$GROUP" ] || GROUP=$(id -g "$OWNER")
     [ -n "$UNIT" ] || return 0
-    running=$(sed -n 's/^Uid:\s*\([0-9]*\).*/\1/p' "/proc/$(systemctl show --value -p MainPID althing)/status" 2>/dev/null || :)
+    # A member that cannot start is forked again and again. Until it runs the program, that process is root's, and has one of systemd's names.
+    running=$(sed -En '/^Name:\s*(\(|systemd|[0-9]+$)/q; s/^Uid:\s*([0-9]*).*/\1/p' "/proc/$(systemctl show --value -p MainPID althing)/status" 2>/dev/null || :)
     [ "${running:-$uid}" = "$uid" ] || fail "the member does not run as $OWNER yet, and would lose its files to that user: stop it first"
 }
 
