@@ -23,6 +23,69 @@ fn an_old_disk_does_not_help_a_deposed_leader() {
     }
 }
 
+#[test]
+fn old_disks_that_are_trusted_give_up_their_repair_for_good() {
+    for protocol in ProtocolName::ALL {
+        dispatch!(protocol, P => are_trusted_later::<P>());
+    }
+}
+
+#[test]
+fn a_replica_notices_that_an_old_disk_has_outvoted_its_history() {
+    for protocol in ProtocolName::ALL.iter().filter(|it| **it != ProtocolName::Pbft) {
+        dispatch!(protocol, P => is_outvoted::<P>());
+    }
+}
+
+fn is_outvoted<P: Consensus + Clone>() {
+    let mut cluster = running::<P>();
+    let leader = cluster.await_leader();
+    cluster.commit("shared");
+    cluster.await_agreement();
+    let others: Vec<_> = cluster.up().filter(|id| *id != leader).collect();
+    let snapshots: Vec<_> = others.iter().map(|id| cluster.node(*id).disk.clone()).collect();
+    cluster.commit("lost");
+    cluster.isolate(leader);
+    for (&id, snapshot) in others.iter().zip(snapshots) {
+        cluster.crash(id);
+        let node = cluster.node(id);
+        node.disk = snapshot;
+        (node.state_durable, node.state) = (0, Vec::new());
+    }
+    others.iter().for_each(|id| cluster.restart(*id));
+    cluster.run_for(A_WHILE);
+    cluster.heal();
+    cluster.run_for(A_WHILE);
+    assert!(cluster.node(leader).core.diverged_at().is_some(), "{}", P::NAME);
+    assert!(others.iter().all(|id| cluster.node(*id).core.diverged_at().is_none()));
+}
+
+fn are_trusted_later<P: Consensus + Clone>() {
+    let mut cluster = running::<P>();
+    let leader = cluster.await_leader();
+    let old: Vec<_> = cluster.up().filter(|id| *id != leader).collect();
+    for &id in &old {
+        cluster.crash(id);
+        restart_on_old_disk(&mut cluster, id);
+        // The entry makes the replica record its loss.
+        cluster.try_commit(&format!("while {id} abstains"), A_WHILE);
+    }
+    assert!(!cluster.try_commit("without a quorum", A_WHILE));
+    for is_trusted in [true, false] {
+        for &id in &old {
+            cluster.crash(id);
+            let node = cluster.node(id);
+            node.config.has_old_disk = false;
+            node.config.trusts_old_disk = is_trusted;
+            node.disk.tail_damaged = false;
+            cluster.restart(id);
+            assert_ne!(cluster.role(id), Role::Recovering);
+        }
+        cluster.commit(&format!("trusted: {is_trusted}"));
+    }
+    cluster.assert_safe();
+}
+
 fn meets_a_laggard<P: Consensus + Clone>() {
     let mut cluster = running::<P>();
     let (leader, id) = (cluster.await_leader(), cluster.follower());

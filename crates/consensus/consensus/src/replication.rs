@@ -72,6 +72,12 @@ pub trait Consensus:
     /// Until then, every voter is needed for a quorum, because a voter with a wiped disk could not be told from one that has never run.
     fn is_bootstrapped(&self) -> bool;
 
+    /// A slot that is committed here, and whose entry a later leader has shown that it lacks. Only voters that have lost entries unnoticed
+    /// can elect such a leader. The driver must stop this replica, whose state is of another history.
+    fn diverged_at(&self) -> Option<Slot> {
+        None
+    }
+
     /// If this replica leads, visits each peer with the slot up to which that peer is known to hold its log durably.
     fn visit_matched(&self, _visit: &mut dyn FnMut(NodeId, Slot)) {}
 

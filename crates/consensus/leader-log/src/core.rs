@@ -262,6 +262,7 @@ pub trait Core:
         if message.is_from_leader() && !self.hear_leader(now, from, out) {
             return;
         }
+        self.note_divergence(&message, Self::IS_LOG_ORDERED);
         if message.start().is_some_and(|start| !self.may_begin_after(start)) {
             return; // no correct leader of this epoch sends that
         }

@@ -149,6 +149,10 @@ macro_rules! protocol {
                 $crate::Replica::is_bootstrapped(self)
             }
 
+            fn diverged_at(&self) -> Option<types::Slot> {
+                self.following.diverged_at
+            }
+
             fn visit_matched(&self, visit: &mut dyn FnMut(types::NodeId, types::Slot)) {
                 for (peer, progress) in self.leading.iter().flat_map(|leading| leading.progress.iter()) {
                     visit(*peer, progress.matched);

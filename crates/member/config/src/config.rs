@@ -49,6 +49,8 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// What encrypts them.
     pub encryption: Option<Keyring>,
+    /// Whether the member votes on an old copy of its data directory, without a repair.
+    pub trusts_old_disk: bool,
     /// Where clients are listened for, and what is answered there.
     pub listen_client: Vec<(Url, ListenerKind)>,
     /// What clients are told.
@@ -166,6 +168,7 @@ impl Config {
             zone: zone(settings)?,
             replace_dead_after: settings.duration_at_least("replace-dead-after", Duration::from_secs(5))?,
             shutdown_delay: settings.duration("shutdown-delay")?,
+            trusts_old_disk: settings.is_on("unsafe-trust-old-disk")?,
             advertise_client,
             encryption,
             ports,

@@ -22,10 +22,15 @@ pub fn node_config(config: &Config, models: &[ServedModel]) -> Result<node::Conf
         true => (name.clone(), urls(&members.advertised)), // it may have moved
         false => (name.clone(), urls(founded_at)),
     };
-    let cluster =
-        Cluster::new(members.all.iter().map(lives_at).collect(), &config.token).map_err(Failure::new)?;
+    // A member that has run may have taken over another's first address. That one then announces where it has gone.
+    let is_vacated = |name: &String, founded_at: &Vec<Url>| {
+        *name != members.name && *founded_at == members.advertised && node::holds_member(&config.data_dir)
+    };
+    let listed = members.all.iter().filter(|(name, founded_at)| !is_vacated(name, founded_at));
+    let cluster = Cluster::new(listed.map(lives_at).collect(), &config.token).map_err(Failure::new)?;
     let mut node = node::Config::new(&members.name, cluster, Storage::Directory(config.data_dir.clone()));
     node.encryption = config.encryption.clone();
+    node.trusts_old_disk = config.trusts_old_disk;
     node.joins = !config.founding;
     node.consensus = config.consensus;
     node.listen_peers = urls(&config.listen_peer);

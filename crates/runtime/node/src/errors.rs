@@ -345,6 +345,15 @@ pub enum JoinError {
         /// This member's peer URLs.
         urls: String,
     },
+    /// Its flags describe an initial member, and a new member has been added in that one's place.
+    #[error(
+        "the initial member {id} has been replaced, and these flags would bootstrap it again; \
+         start its successor with --initial-cluster-state existing"
+    )]
+    Replaced {
+        /// The initial member.
+        id: NodeId,
+    },
     /// It ran before, and its data is gone.
     #[error(
         "member {id} has already been bootstrapped, and its data is not here; \

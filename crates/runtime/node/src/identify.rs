@@ -9,7 +9,7 @@ use std::path::Path;
 
 use consensus_dispatch::ProtocolName;
 use storage::OpenLogError;
-use transport::JoinResponse;
+use transport::{JoinResponse, peer_urls};
 
 use crate::config::{Config, GroupConfig, Storage};
 use crate::errors::{JoinError, StartError};
@@ -115,6 +115,13 @@ fn group_member(config: &Config, group: &GroupConfig) -> Result<Identified, Star
 
 /// Checks an empty data directory against another member's response: this member must never have started, and must run the same protocol.
 fn check_is_new(identity: &MemberIdentity, other: &JoinResponse) -> Result<(), StartError> {
+    let own_urls = peer_urls(&identity.known, identity.member);
+    let mut unstarted = other.membership.members.keys().filter(|id| !other.started.contains(id));
+    if identity.is_initial_member
+        && unstarted.any(|id| *id != identity.member && peer_urls(&other.membership, *id) == own_urls)
+    {
+        return Err(JoinError::Replaced { id: identity.member }.into());
+    }
     if other.started.contains(&identity.member) {
         return Err(JoinError::StartedBefore { id: identity.member }.into());
     }

@@ -139,6 +139,7 @@ impl StartsStore for StartFiles {
         // In one write: with the adopted starts the peers let the disk in, so it must already be bound to abstain.
         let recorded = self.update(&|own| {
             own.is_old = true;
+            own.is_running = false; // the restart that follows is no crash
             if let OldDisk::Starts(starts) = &finding {
                 own.history.adopt(starts);
             }

@@ -58,6 +58,8 @@ pub struct Following {
     pub verified: Slot,
     /// The leader's [`Leading::start`](crate::Leading::start), once a message has carried it.
     pub start: Option<Slot>,
+    /// A committed slot that a leader has contradicted. It outlasts the epoch.
+    pub diverged_at: Option<Slot>,
     /// Whether the next flush acknowledges `verified`.
     pub ack_due: bool,
     /// Commands that the next flush forwards to the leader.
@@ -77,6 +79,7 @@ impl Following {
         Following {
             verified: commit,
             start: None,
+            diverged_at: None,
             ack_due: false,
             forwards: Vec::new(),
             read_requests,
@@ -131,6 +134,23 @@ impl Replica {
         self.following.verified = self.following.verified.max(end.min(self.log.last()));
         self.following.ack_due = true;
         self.learn_commit(commit);
+    }
+
+    /// Notes whether the current leader's `message` contradicts a committed entry. Epochs identify entries only if the log `is_ordered`.
+    pub(crate) fn note_divergence(&mut self, message: &Common, is_ordered: bool) {
+        let Common::Append { prev, prev_epoch, start, entries, .. } = message else { return };
+        // A leader inherits all that earlier epochs have committed.
+        if self.commit > *start && self.log.epoch_at(self.commit).is_some_and(|epoch| epoch < self.epoch) {
+            self.following.diverged_at = Some(self.commit);
+        } else if is_ordered && *prev <= self.commit {
+            // Logs that match at a slot match below it, so the highest committed one is enough.
+            let committed = &entries[..entries.len().min(self.commit.above(*prev) as usize)];
+            let slot = prev.plus(committed.len() as u64);
+            let at_leader = committed.last().map_or(*prev_epoch, |record| record.epoch);
+            if self.log.epoch_at(slot).is_some_and(|epoch| epoch != at_leader) {
+                self.following.diverged_at = Some(slot);
+            }
+        }
     }
 
     /// Stores `records` from slot `first` on. Skips those that the log already holds, and truncates it at the first conflict. Returns

@@ -126,6 +126,7 @@ impl Replica {
             None => (seen, HardState { integrity: Integrity::MetaLost, ..HardState::default() }),
         };
         let found = if lost { Integrity::LogLost } else { Integrity::Intact };
+        let gives_up_repair = config.trusts_old_disk && hard_state.integrity == Integrity::LogLost;
         // Mix this start's circumstances into the seed, so that a restart draws other numbers even if it is given the same seed.
         let identity = [config.id.0, epoch.number, log.last().0, applied.0, now.mono.0, now.wall.0 as u64];
         let mut rng = Rng::keyed(seed, &identity);
@@ -146,7 +147,7 @@ impl Replica {
             ElectionTimer { deadline: now.mono, wait: config.election_timeout, contact: None, promise: None };
         let mut replica = Replica {
             epoch,
-            integrity: hard_state.integrity.max(found),
+            integrity: if gives_up_repair { found } else { hard_state.integrity.max(found) },
             founded: hard_state.founded || configurations.is_pinned(),
             stamp,
             writes: Writes::new(log.last()),
@@ -176,7 +177,7 @@ impl Replica {
             config,
         };
         replica.finish_restore(fix, now);
-        if is_new_disk && !replica.repair.cut_due {
+        if (is_new_disk || gives_up_repair) && !replica.repair.cut_due {
             replica.save_meta();
         }
         (replica, meta)

@@ -57,6 +57,11 @@ impl Pbft {
         let latest =
             log.above(Slot::ZERO).filter_map(|(_, instance)| Some(instance.record.accepted?.view)).max();
         meta.view = meta.view.max(latest.unwrap_or(0));
+        let gives_up_repair =
+            config.common.trusts_old_disk && matches!(meta.integrity, Integrity::LostUpTo(_));
+        if gives_up_repair {
+            meta.integrity = Integrity::Intact;
+        }
         // Damage at or below the stable checkpoint is harmless, because the replica never votes there again.
         let is_lost = damaged.last().is_some_and(|slot| *slot > low) || disk.tail_damaged;
         planted!(DamageIsForgotten in config => let is_lost = false);
@@ -65,7 +70,7 @@ impl Pbft {
             meta.integrity = Integrity::LostUpTo(Slot(low.0.saturating_add(config.window)));
         }
         let mut pbft = Pbft::new(config, seed, meta, log, disk.applied, now);
-        if !damaged.is_empty() || disk.tail_damaged || is_fresh {
+        if !damaged.is_empty() || disk.tail_damaged || is_fresh || gives_up_repair {
             // The loss is recorded in the same write that replaces the damaged records, and ahead of them. Otherwise a second restart
             // would find a clean log and vote again.
             pbft.writes.mark_meta_dirty();

@@ -48,6 +48,11 @@ const MEMBER: &[Flag] = &[
         "0s",
         "Althing only: how long a stopping member reports \"not ready\" before it closes its ports, so that load balancers notice",
     ),
+    flag(
+        "unsafe-trust-old-disk",
+        "false",
+        "Althing only: vote on an old copy of the data directory without waiting for its repair; this can lose acknowledged writes",
+    ).switch(),
     flag("snapshot-count", "10000", "Applied entries between checkpoints, after which the log is truncated"),
     flag("snapshot-catchup-entries", "5000", "Log entries kept below a checkpoint for slow followers"),
     alias("experimental-snapshot-catchup-entries", "snapshot-catchup-entries"),

@@ -26,7 +26,11 @@ pub fn conditions(context: &Context) -> Vec<Condition> {
         );
         conditions.push(Condition::warning("old_disk", cause, WHILE_ABSTAINING));
     } else if starts.own().was_old && context.health.started.elapsed() < REPORTED_FOR {
-        let cause = format!("member {name} {OLD}, and has been repaired from the others");
+        let outcome = match context.config.trusts_old_disk {
+            true => "votes with it because of --unsafe-trust-old-disk: acknowledged writes may be lost",
+            false => "has been repaired from the others",
+        };
+        let cause = format!("member {name} {OLD}, and {outcome}");
         conditions.push(Condition::warning("old_disk", cause, AFTERWARDS));
     }
     // Without a leader that member answers no client, and its missing vote may be the cause.

@@ -109,6 +109,9 @@ impl<P: Driven> CoreThread<P> {
                     self.step(now, Input::Request(request));
                 }
             }
+            if let Some(slot) = self.core.diverged_at() {
+                return self.stop_diverged(slot);
+            }
             self.core.flush(now, &mut self.out);
             self.needs_flush = false;
             // Before the lease and every output, so that nobody acts on a broken state (`CheckBeforeOutput`).

@@ -10,9 +10,24 @@ use types::{Slot, Wire};
 
 use super::CoreThread;
 use crate::driven::Driven;
+use crate::errors::NodeError;
 use crate::shared::POSITION;
 
 impl<P: Driven> CoreThread<P> {
+    /// An old disk has voted unnoticed. The outputs are dropped, since the leader's read index says nothing about this state.
+    #[cold]
+    pub(super) fn stop_diverged(&mut self, slot: Slot) {
+        tracing::error!(
+            keyspace = self.shared.keyspace,
+            %slot,
+            "the leader lacks entries that this replica has committed, so acknowledged writes are lost: \
+             a member has probably voted on an old copy of its disk"
+        );
+        let path = self.shared.member_dir.as_deref().map(|it| it.display().to_string()).unwrap_or_default();
+        self.shared.fail(NodeError::Diverged { path, slot });
+        self.shared.halt();
+    }
+
     /// Call it before the core's timer, at which a leader may step down and forget its followers.
     pub(super) fn share_positions(&mut self) {
         let is_reporter = self.was_leading || P::CAPABILITIES.fault == FaultModel::Byzantine;

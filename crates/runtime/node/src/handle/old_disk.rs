@@ -20,10 +20,7 @@ impl Handle {
         if self.has_old_disk() && !self.is_recovering() && !self.has_failed() {
             self.shared.member_dir.as_deref().map_or(Ok(()), old_disk::unmark)?;
             self.shared.has_old_disk.store(false, Ordering::Relaxed);
-            tracing::info!(
-                keyspace = self.shared.keyspace,
-                "the replica on the old disk is repaired, and votes again"
-            );
+            tracing::info!(keyspace = self.shared.keyspace, "the replica on the old disk votes again");
         }
         Ok(())
     }
