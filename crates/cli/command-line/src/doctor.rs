@@ -26,6 +26,9 @@ pub struct DoctorArgs {
     /// Do not connect to the members' advertised ports, for a machine that is not meant to reach them
     #[arg(long)]
     skip_ports: bool,
+    /// Show these rows or conditions as warnings, which do not change the exit code; comma-separated, such as starts,requests_rejected
+    #[arg(long, value_name = "NAMES", env = "ALTHING_DOCTOR_WARN_ONLY", value_delimiter = ',')]
+    warn_only: Vec<String>,
 }
 
 /// Prints a row for each finding, the worst problem first. Succeeds only if nothing is wrong.
@@ -35,7 +38,8 @@ pub struct DoctorArgs {
 pub async fn run(client: &Client, args: &DoctorArgs) -> Outcome {
     let timing =
         Timing { heartbeat_interval: args.heartbeat_interval, election_timeout: args.election_timeout };
-    let findings = examine(client, args.data_dir.as_deref(), timing, !args.skip_ports).await?;
+    let mut findings = examine(client, args.data_dir.as_deref(), timing, !args.skip_ports).await?;
+    findings.iter_mut().for_each(|finding| finding.warn_only(&args.warn_only));
     let is_well = findings.iter().all(|finding| finding.verdict != Verdict::Wrong);
     print(&findings, client.json)?;
     Ok(if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE })

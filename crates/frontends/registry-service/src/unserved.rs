@@ -8,6 +8,8 @@ use registry_catalog::{Catalog, Service, Status, list_command};
 use serving::health::{Condition, Report};
 use types::sync::lock;
 
+use crate::state::catalog::LIVENESS_CHECK;
+
 /// How long after the last lookup a service is reported.
 const REPORTED_FOR: Duration = Duration::from_secs(30);
 
@@ -47,12 +49,12 @@ impl Unserved {
         vanished.retain(|name, at| at.elapsed() < MISSED_FOR && catalog.service(name).is_none());
         lookups.retain(|name, at| at.elapsed() < REPORTED_FOR && catalog.service(name).is_none_or(is_down));
         for service in lookups.keys() {
-            let condition = if catalog.service(service).is_some() {
+            let condition = if let Some(found) = catalog.service(service) {
+                let (reason, remedy) = explain(found);
                 let cause = format!(
-                    "clients look up the service {service}, and all of its instances fail their checks"
+                    "clients look up the service {service}, and all of its instances fail their checks{reason}"
                 );
-                let advice =
-                    format!("start or mend an instance; {} shows their checks", list_command(service));
+                let advice = format!("{remedy}; {} shows their checks", list_command(service));
                 Condition::critical("service_without_instance", cause, advice)
             } else {
                 let cause =
@@ -65,6 +67,25 @@ impl Unserved {
             };
             report.add(condition.about("service", service));
         }
+    }
+}
+
+/// Why one of the instances is down, as the end of a sentence, and what to do. A dead agent comes first, since its other results are stale.
+fn explain(service: &Service) -> (String, &'static str) {
+    let checks = service.endpoints().flat_map(|endpoint| &endpoint.checks);
+    let failing = checks.filter(|check| check.status == Status::Critical);
+    match failing.min_by_key(|check| (check.id != LIVENESS_CHECK, !check.is_maintenance())) {
+        Some(check) if check.id == LIVENESS_CHECK => (
+            format!(": the agent of {} does not answer", check.node),
+            "check that machine, its agent and its gossip port",
+        ),
+        Some(check) if check.is_maintenance() => {
+            (format!(": maintenance mode is on at {}", check.node), "end the maintenance")
+        }
+        other => (
+            other.map(|check| format!(", such as {} on {}", check.id, check.node)).unwrap_or_default(),
+            "start or mend an instance",
+        ),
     }
 }
 

@@ -43,6 +43,7 @@ async fn test(context: &Context) -> PeerTest {
         name: context.config.members.name.clone(),
         peers: join_all(tests).await,
         slow_sync_seconds: slow_sync_seconds(context),
+        has_old_disk: default.has_old_disk() && default.is_recovering(),
     }
 }
 

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use budget::descriptors::{Permit, Port};
+use tls::Tls;
 use tls::rustls::ServerConfig as ServerTls;
 use tls::rustls::pki_types::CertificateDer;
+use tokio::io::AsyncBufReadExt;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
@@ -20,6 +22,9 @@ use crate::routes::Pending;
 
 /// Before accepting again when the system refuses, most often because the process has no file descriptors left.
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(100);
+
+/// A client that refuses a certificate after the handshake closes at once. One that is still there after this long has accepted it.
+const NAME_CHECK_WAIT: Duration = Duration::from_millis(500);
 
 /// The client at the other end of a connection.
 #[derive(Clone, Debug)]
@@ -118,7 +123,7 @@ struct Connection {
     stream: Accepted,
     permit: Permit,
     address: SocketAddr,
-    tls: Option<Arc<ServerTls>>,
+    tls: Option<Arc<Tls<ServerTls>>>,
     allows_plaintext: bool,
     policy: PortPolicy,
     port_name: Arc<str>,
@@ -146,7 +151,7 @@ impl Acceptor {
                 accepted = queue.accept(&socket) => match accepted {
                     Ok((stream, address)) => match port.admit(address.ip()) {
                         Ok(permit) => {
-                            let tls = tls.as_ref().map(|tls| tls.latest());
+                            let tls = tls.clone();
                             let port_name = port_name.clone();
                             let is_stale = queue.is_stale();
                             let connection = Connection { stream, permit, address, tls, allows_plaintext, policy, port_name, is_stale };
@@ -193,9 +198,18 @@ impl Acceptor {
                 .await;
             return closer.await;
         };
-        let handshake = timeout(self.handshake_timeout, TlsAcceptor::from(tls).accept(stream)).await;
+        let handshake = timeout(self.handshake_timeout, TlsAcceptor::from(tls.latest()).accept(stream)).await;
         match handshake {
-            Ok(Ok(stream)) => {
+            Ok(Ok(mut stream)) => {
+                // curl and others check the name only now, and leave without an alert. A client that skips the check sends a request.
+                if stream.get_ref().1.server_name().is_some_and(|name| tls.lacks_name(name))
+                    && matches!(timeout(NAME_CHECK_WAIT, stream.fill_buf()).await, Ok(Ok([]) | Err(_)))
+                {
+                    let cause = "a client that asks for a host name which the port's certificate lacks";
+                    crate::refusals::note(&port_name, cause, crate::health::ErrorKind::Connection);
+                    let name = stream.get_ref().1.server_name();
+                    return tracing::warn!(%address, name, "a client has left: the certificate lacks the name that it asked for");
+                }
                 let certificate =
                     stream.get_ref().1.peer_certificates().and_then(|chain| chain.first()).cloned();
                 let names_user = policy.certificates_name_users.unwrap_or(self.certificates_name_users);

@@ -33,6 +33,8 @@ pub struct PeerMetrics {
     pub(crate) probed_at: Counter,
     /// When the last probe left that was answered.
     pub(crate) answered_probe: Counter,
+    /// When the last round trip ended that was recorded.
+    pub(crate) measured_at: Counter,
     dial_failure: Mutex<Option<DialFailure>>,
     /// From the first chunk of a checkpoint of this peer's until it is installed
     /// (`etcd_network_snapshot_receive_total_duration_seconds`, and `…_success`).

@@ -39,7 +39,11 @@ pub(crate) fn probe(now: Time) -> Bytes {
 pub fn answered(peer: &PeerMetrics, sent: u64, now: Time) {
     // Nobody but a Byzantine member names a time that has not come yet.
     if sent <= now.0 {
-        peer.round_trip.record(now.since(Time(sent)));
+        // All probes that one pause has held up would otherwise outnumber the rest.
+        if sent >= peer.measured_at.get() {
+            peer.round_trip.record(now.since(Time(sent)));
+            peer.measured_at.set(now.0);
+        }
         peer.answered_probe.set(sent);
     }
 }
@@ -53,6 +57,13 @@ mod tests {
         let (peer, second) = (PeerMetrics::default(), 1_000_000_000);
         let probes = |at: u64| due(&peer, Time(at)).is_some();
         assert!(!probes(second / 2) && probes(second) && !probes(second + 1) && probes(7 * second));
+    }
+
+    #[test]
+    fn one_pause_is_one_sample() {
+        let peer = PeerMetrics::default();
+        (1..=3).for_each(|sent| answered(&peer, sent, Time(10)));
+        assert_eq!((peer.round_trip.snapshot().count, peer.answered_probe.get()), (1, 3));
     }
 
     #[test]

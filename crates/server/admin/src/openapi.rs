@@ -192,7 +192,8 @@ pub(crate) fn doctor() -> Operation {
                                 "verdict": {"enum": ["ok", "wrong", "unknown"]},
                                 "finding": {"type": "string"},
                                 "remedy": {"type": ["string", "null"]},
-                                "severity": {"type": ["string", "null"], "description": "warning or critical, if it needs attention."}
+                                "severity": {"type": ["string", "null"], "description": "warning or critical, if it needs attention."},
+                                "condition": {"type": ["string", "null"], "description": "The name of the condition that it reports."}
                             }
                         }
                     },

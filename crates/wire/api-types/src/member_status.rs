@@ -49,6 +49,8 @@ pub struct MemberStatus {
     pub round_trip_p50_seconds: Option<f64>,
     /// The 99th percentile of the round trips to its farthest peer, in the last minute.
     pub round_trip_p99_seconds: Option<f64>,
+    /// The id of that peer.
+    pub farthest_peer: Option<String>,
     /// How long a thread that is ready waits for a CPU: the median of the last ten seconds.
     pub cpu_wait_seconds: Option<f64>,
     /// The share of its machine's TCP segments that are retransmissions, from 0 to 1: the median of the last twenty seconds.

@@ -16,6 +16,8 @@ pub struct PeerTest {
     pub name: String,
     /// The time of a sync, if it is still catching up and its disk is too slow to elect a leader.
     pub slow_sync_seconds: Option<f64>,
+    /// It does not vote, because it has started on an old copy of its data directory.
+    pub has_old_disk: bool,
     /// The other members.
     pub peers: Vec<TestedPeer>,
 }

@@ -4,7 +4,7 @@ use cluster::Cluster;
 use cluster::wait::{eventually, until};
 use rustix::process::Signal;
 
-use crate::process::{Server, althing, failure_of, free_port, plan, serve, stdout_of};
+use crate::process::{Server, althing, command, failure_of, free_port, plan, serve, spawn, stdout_of};
 
 #[test]
 fn a_dead_member_is_replaced_by_one_command_that_can_be_repeated() {
@@ -109,6 +109,112 @@ fn an_endpoint_of_another_cluster_is_named_and_stops_every_decision() {
     assert!(both.output("doctor").unwrap().contains(finding));
     both.is_refused("members can-stop solo", finding).unwrap();
     both.is_refused("members replace solo --peer-urls http://127.0.0.1:9", finding).unwrap();
+}
+
+#[test]
+fn members_that_advertise_one_url_are_examined_at_the_endpoints() {
+    let cluster = plan(3);
+    let shared = format!("--advertise-client-urls=http://127.0.0.1:{}", cluster.nodes[0].client_port);
+    let cluster = cluster.with_flags(&[shared]).started().unwrap();
+    cluster.admin().run("members can-stop n1 --wait 2m").unwrap();
+    assert_eq!(findings(&cluster, &["endpoints", "member"]), ["endpoints wrong"; 2]);
+    let said = cluster.admin().output("doctor --warn-only starts,endpoints").unwrap();
+    let rows = said.lines().filter(|row| row.starts_with("warning") && row.contains("by another member"));
+    assert_eq!(rows.count(), 2, "{said}");
+}
+
+#[test]
+fn snapshots_of_different_times_serve_once_old_disks_are_trusted() {
+    let mut cluster = plan(3).started().unwrap();
+    let copy_of = |cluster: &Cluster, member: usize| cluster.dir().join(format!("copy{member}"));
+    for member in [1, 2] {
+        cluster.admin().run(&format!("members can-stop {} --wait 2m", cluster.name(member))).unwrap();
+        cluster.stop(member, Signal::TERM).unwrap();
+        let paths = [&cluster.nodes[member].data_dir, &copy_of(&cluster, member)];
+        assert!(command("cp").arg("-a").args(paths).status().unwrap().success());
+        cluster.restart(&[member]).unwrap();
+    }
+    eventually(|| cluster.admin().run("put k newest")).unwrap();
+    cluster.admin().run("members can-stop n2 --wait 2m").unwrap();
+    cluster.kill(&[1, 2]).unwrap();
+    for member in [1, 2] {
+        let data_dir = cluster.nodes[member].data_dir.clone();
+        std::fs::remove_dir_all(&data_dir).unwrap();
+        std::fs::rename(copy_of(&cluster, member), &data_dir).unwrap();
+        cluster.spawn(member).unwrap();
+        until("the disk is found old", || Ok(data_dir.join("member/old-disk").exists())).unwrap();
+    }
+
+    cluster.kill(&[1, 2]).unwrap();
+    let mut cluster = cluster.with_flags(&["--unsafe-trust-old-disk"]);
+    for member in [1, 2] {
+        cluster.restart(&[member]).unwrap();
+    }
+    eventually(|| cluster.admin().prints("get k", "newest")).unwrap();
+}
+
+#[test]
+fn members_swap_addresses_and_keep_their_initial_cluster() {
+    let mut cluster = plan(3).started().unwrap();
+    cluster.admin().run("members can-stop n1 --wait 2m").unwrap();
+    cluster.kill(&[1, 2]).unwrap();
+    let _swapped = [(1, 2), (2, 1)].map(|(member, other)| {
+        let mut flags = cluster.flags(member);
+        for (index, pair) in cluster.flags(other).windows(2).enumerate() {
+            if pair[0].ends_with("-urls") {
+                flags[index + 1].clone_from(&pair[1]);
+            }
+        }
+        serve(althing(&Vec::from_iter(flags.iter().map(String::as_str))))
+    });
+    cluster.admin().run("members can-stop n1 --wait 2m").unwrap();
+}
+
+#[test]
+fn a_replacement_with_the_flags_of_an_initial_member_is_told_which_to_change() {
+    let mut cluster = plan(3).started().unwrap();
+    cluster.admin().run("members can-stop n3 --wait 2m").unwrap();
+    cluster.kill(&[2]).unwrap();
+    std::fs::remove_dir_all(&cluster.nodes[2].data_dir).unwrap();
+    let flags = cluster.flags(2);
+    let url = flags.iter().skip_while(|flag| *flag != "--listen-peer-urls").nth(1).unwrap();
+    eventually(|| cluster.admin().run(&format!("members replace n3 --peer-urls {url} --no-wait"))).unwrap();
+    let flags = Vec::from_iter(flags.iter().map(String::as_str));
+    until("the advice", || Ok(failure_of(&flags).contains("--initial-cluster-state existing"))).unwrap();
+}
+
+#[test]
+fn a_file_that_hangs_at_the_start_is_named() {
+    let dir = tempfile::tempdir().unwrap();
+    // Nobody writes to it, so it does not even open.
+    let hung = dir.path().join("hung").display().to_string();
+    assert!(command("mkfifo").arg(&hung).status().unwrap().success());
+    let member = format!("serve --data-dir {hung}.data --listen-peer-urls {}", free_url());
+    let secure = free_url().replace("http", "https");
+    let lines = [
+        format!("{member} --listen-client-urls {secure} --cert-file {hung} --key-file {hung}"),
+        format!("{member} --encryption-key-file {hung}"),
+        format!("serve --config-file {hung}"),
+        format!("agent --config-dir {hung}"),
+    ];
+    for mut process in lines.map(|line| spawn(&Vec::from_iter(line.split(' ')))) {
+        process.wait_for_line(&format!("waiting for {hung}, which does not answer")).unwrap();
+    }
+}
+
+#[test]
+fn a_service_without_a_healthy_instance_names_its_dead_agent() {
+    let cluster = plan(1).started().unwrap();
+    let port = cluster.nodes[0].client_port;
+    cluster.admin().run("keyspace create system").unwrap();
+    let node = r#"{"Node": "app1", "Address": "127.0.0.1", "Service": {"Service": "billing"},
+        "Check": {"CheckID": "serfHealth", "Name": "agent", "Status": "critical"}}"#;
+    eventually(|| cluster::http::call(port, "PUT /v1/catalog/register", node)).unwrap();
+    until("doctor names the agent", || {
+        cluster::http::call(port, "GET /v1/health/service/billing?passing", "")?;
+        Ok(cluster.admin().output("doctor")?.contains("the agent of app1 does not answer"))
+    })
+    .unwrap();
 }
 
 #[test]

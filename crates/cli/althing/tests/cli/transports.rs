@@ -1,8 +1,42 @@
 //! Client commands over TLS and Unix sockets, and what they say when the two sides disagree.
 
+use std::io::{Read, Write};
+
+use tls::rustls::{ClientConnection, StreamOwned};
 use tls::testing::{Authority, Wish};
 
-use crate::process::{Server, failure_of, free_port, stdout_of};
+use crate::process::{Server, failure_of, free_port, run, stdout_of, text, wait_for};
+
+#[test]
+fn doctor_reports_clients_that_leave_because_the_certificate_lacks_their_name() {
+    let ca = Authority::new();
+    let files = ca.options("member", Wish::default());
+    let [plain, secure] = [free_port(), free_port()].map(|port| format!("127.0.0.1:{port}"));
+    let server = Server::start_with(&[
+        &format!("--listen-client-urls=http://{plain},https://{secure}"),
+        &format!("--advertise-client-urls=http://{plain}"),
+        &format!("--cert-file={}", files.cert_file.unwrap().display()),
+        &format!("--key-file={}", files.key_file.unwrap().display()),
+    ]);
+    let dialing = tls::Tls::dialing(tls::Options { skips_verification: true, ..Default::default() }).unwrap();
+    let greet = |name: &'static str| {
+        let mut connection = ClientConnection::new(dialing.latest(), name.try_into().unwrap()).unwrap();
+        let mut socket = cluster::http::connect(&secure).unwrap();
+        connection.complete_io(&mut socket).unwrap();
+        StreamOwned::new(connection, socket)
+    };
+    // A balancer's check, and a client that does not check the name.
+    drop(greet("localhost"));
+    let mut careless = greet("db.test");
+    careless.write_all(b"GET /livez HTTP/1.1\r\nhost: db.test\r\n\r\n").unwrap();
+    careless.read_exact(&mut [0; 12]).unwrap();
+    assert!(!server.process.said().contains("the certificate lacks"));
+
+    wait_for("doctor's report", || {
+        drop(greet("db.test"));
+        text(&run(&["--endpoints", &plain, "doctor"]).stdout).contains("certificate lacks").then_some(())
+    });
+}
 
 #[test]
 fn each_tls_mistake_is_named_and_none_is_called_an_outage() {

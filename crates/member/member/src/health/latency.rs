@@ -12,6 +12,9 @@ use crate::Context;
 const INTERVAL: Duration = Duration::from_secs(10);
 const INTERVALS: usize = 6;
 
+/// Followers seldom probe each other, and among fewer samples a single pause would be the median.
+const ROUND_TRIPS_MIN: u64 = 3;
+
 /// The histograms at one moment.
 #[derive(Default)]
 pub struct Totals {
@@ -22,8 +25,8 @@ pub struct Totals {
 /// One percentile of each, in seconds; `None` without samples.
 pub struct Latencies {
     pub log_sync: Option<f64>,
-    /// To the farthest peer.
-    pub round_trip: Option<f64>,
+    /// With the farthest peer, to which it leads.
+    pub round_trip: Option<(f64, NodeId)>,
 }
 
 pub async fn run(context: Context) {
@@ -40,13 +43,16 @@ pub async fn run(context: Context) {
 pub fn recent(context: &Context, percent: u64) -> Latencies {
     let (now, state) = (totals(context), context.health.state());
     let earlier = &state.earlier_totals;
-    let round_trips = now
-        .round_trips
-        .iter()
-        .filter_map(|(peer, it)| percentile(percent, it, earlier.round_trips.get(peer)));
+    let round_trips = now.round_trips.iter().filter_map(|(peer, it)| {
+        let earlier = earlier.round_trips.get(peer);
+        if it.count.abs_diff(earlier.map_or(0, |it| it.count)) < ROUND_TRIPS_MIN {
+            return None;
+        }
+        Some((percentile(percent, it, earlier)?, *peer))
+    });
     Latencies {
         log_sync: now.log_sync.as_ref().and_then(|it| percentile(percent, it, earlier.log_sync.as_ref())),
-        round_trip: round_trips.reduce(f64::max),
+        round_trip: round_trips.max_by(|(a, _), (b, _)| a.total_cmp(b)),
     }
 }
 

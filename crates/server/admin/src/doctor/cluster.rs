@@ -279,7 +279,13 @@ fn of_condition(facts: &Facts, member: &Member, condition: &Condition) -> Findin
         "requests_rejected" => Origin::Shared(format!("{thing} {advice}")),
         _ => Origin::Shared(format!("{name} {thing}")),
     };
-    Finding { severity: Some(*severity), origin, route: route.clone(), ..finding }
+    Finding {
+        severity: Some(*severity),
+        origin,
+        route: route.clone(),
+        condition: Some(name.clone()),
+        ..finding
+    }
 }
 
 fn quota(facts: &Facts) -> Finding {

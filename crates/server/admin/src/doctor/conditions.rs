@@ -99,7 +99,9 @@ fn peers(facts: &Facts) -> Vec<Finding> {
             Duration::from_secs_f64(state.told.round_trip_p99_seconds.filter(|took| took.is_finite())?);
         let finding =
             judge(took.as_secs_f64(), state.told.round_trip_p50_seconds, facts.heartbeat_interval, facts)?;
-        let what = format!("the p99 round trip from {} to its peers is {took:.1?}", member.name);
+        let farthest = facts.answering().find(|(peer, _)| Some(peer.hex_id()) == state.told.farthest_peer);
+        let peer = farthest.map_or("its peers", |(peer, _)| &peer.name);
+        let what = format!("the p99 round trip from {} to {peer} is {took:.1?}", member.name);
         let median = state.told.round_trip_p50_seconds.and_then(|it| Duration::try_from_secs_f64(it).ok());
         Some(finding("network", what, latency_advice(facts, median.unwrap_or(took))))
     };
@@ -282,6 +284,8 @@ mod tests {
         let mut facts = healthy();
         change(&mut facts, 3, |state| state.told.round_trip_p99_seconds = Some(0.2048));
         says(&facts, "network: the p99 round trip from n3 to its peers is 204.8ms");
+        change(&mut facts, 3, |state| state.told.farthest_peer = Some("1".to_owned()));
+        says(&facts, "from n3 to n1 is");
         silence(&mut facts, 2, "timed out");
         assert_eq!(peers(&facts), []);
     }

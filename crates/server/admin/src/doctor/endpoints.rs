@@ -38,14 +38,15 @@ pub async fn identify(client: &Client) -> Vec<Endpoint> {
     if endpoints.len() < 2 {
         return Vec::new();
     }
-    let ask = async |(address, alone): (String, Client)| {
+    let ask = |(address, alone): (String, Client)| async move {
         let status = tokio::time::timeout(TIMEOUT, alone.try_status()).await;
         let status = status
             .unwrap_or_else(|_| Err(CallError::unreachable(format_args!("no answer within {TIMEOUT:?}"))));
         let identity = status.map(|status| Identity { cluster: status.cluster, member: status.member });
         Endpoint { address, identity }
     };
-    join_all(endpoints.into_iter().map(ask)).await
+    let calls: Vec<_> = endpoints.into_iter().map(ask).collect();
+    join_all(calls).await
 }
 
 /// Each cluster's id and endpoints. The cluster with the most endpoints comes first.
@@ -99,7 +100,15 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
         }
         Ok(_) | Err(_) => None,
     };
-    facts.endpoints.iter().filter_map(judge).collect()
+    let misdirected = facts.answering().filter_map(|(member, state)| {
+        let CallError { detail, advice, .. } = state.misdirection.as_ref()?;
+        let advice = advice.unwrap_or("check its --advertise-client-urls");
+        Some(
+            Finding::wrong(ABOUT, format_args!("{}: {detail}", member.name), advice)
+                .concerning_member(member),
+        )
+    });
+    facts.endpoints.iter().filter_map(judge).chain(misdirected).collect()
 }
 
 #[cfg(test)]

@@ -113,6 +113,8 @@ pub struct State {
     pub told_at: f64,
     /// The client URL at which it answered; empty if it was asked over the peer port.
     pub url: String,
+    /// Who answers at its client URL instead of it, if it was found only among the endpoints.
+    pub misdirection: Option<CallError>,
     /// Its other client URLs.
     pub other_urls: Vec<String>,
     /// The URLs of its peer port.
@@ -140,6 +142,8 @@ pub struct Finding {
     pub(super) subject: Option<Subject>,
     /// The gateway's route that fails because of it.
     pub(super) route: Option<String>,
+    /// The name of the condition that it reports.
+    pub(super) condition: Option<String>,
 }
 
 /// How a finding is related to the others.
@@ -203,6 +207,7 @@ impl Finding {
             origin: Origin::Own,
             subject: None,
             route: None,
+            condition: None,
         }
     }
 
@@ -229,6 +234,14 @@ impl Finding {
     pub(super) fn unasked(about: &'static str, what: &str, why: &str) -> Finding {
         let remedy = "run the doctor again; if the cluster has users, add --user";
         Finding::unknown(about, format_args!("cannot read {what}: {why}"), remedy)
+    }
+
+    /// Makes it a warning if it is wrong, and `names` has its topic or its condition.
+    pub fn warn_only(&mut self, names: &[String]) {
+        let is_named = |name: &str| name == self.about || Some(name) == self.condition.as_deref();
+        if self.verdict == Verdict::Wrong && names.iter().any(|name| is_named(name.trim())) {
+            self.verdict = Verdict::Fine;
+        }
     }
 
     /// Clients are refused, or data is at risk.

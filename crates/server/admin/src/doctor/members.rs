@@ -32,13 +32,18 @@ pub async fn examine(client: &Client) -> Result<Vec<Member>, CallError> {
     let cluster = list.header.map_or(0, |header| header.cluster_id);
     let examine = async |member: pb::Member| {
         let pb::Member { id, name, is_learner, peer_urls, client_urls } = member;
-        let state = ask_any(client, &client_urls, Identity { cluster, member: id }).await;
+        let listed = Identity { cluster, member: id };
+        let state = match ask_any(client, &client_urls, listed).await {
+            Err(error) if error.cause == Cause::Refused => ask_at_endpoint(client, listed, error).await,
+            state => state,
+        };
         let state = state.map(|state| State { peer_urls, ..state });
         let has_started = !name.is_empty();
         let name = if has_started { name } else { format!("{id:x}") };
         Member { id, name, is_learner, has_started, client_urls, state }
     };
-    Ok(join_all(list.members.into_iter().map(examine)).await)
+    let calls: Vec<_> = list.members.into_iter().map(examine).collect();
+    Ok(join_all(calls).await)
 }
 
 /// The members and their replicas, for a command that acts on them. It measures neither the machine nor the quorum.
@@ -128,6 +133,17 @@ async fn ask_any(client: &Client, urls: &[String], listed: Identity) -> Result<S
         }
     }
     state
+}
+
+/// Members may all advertise one URL, such as a load balancer's or `localhost`. Only `--endpoints` then leads to each of them.
+async fn ask_at_endpoint(client: &Client, listed: Identity, refusal: CallError) -> Result<State, CallError> {
+    let endpoints = endpoints::identify(client).await;
+    let Some(own) = endpoints.into_iter().find(|it| it.identity.as_ref().is_ok_and(|it| *it == listed))
+    else {
+        return Err(refusal);
+    };
+    let state = ask_any(client, &[own.address], listed).await?;
+    Ok(State { misdirection: Some(refusal), ..state })
 }
 
 /// Another process at a member's URL must not pass for that member. A proxy of etcd's tells no ids.

@@ -166,9 +166,12 @@ fn findings(facts: &Facts) -> Vec<Finding> {
 impl Finding {
     /// As `--json` and the route print it.
     pub fn to_json(&self) -> serde_json::Value {
-        let Finding { about, verdict, what, remedy, severity, .. } = self;
+        let Finding { about, verdict, what, remedy, severity, condition, .. } = self;
         let severity = severity.map(Severity::word);
-        json!({ "about": about, "verdict": verdict.word(), "finding": what, "remedy": remedy, "severity": severity })
+        json!({
+            "about": about, "verdict": verdict.word(), "finding": what, "remedy": remedy, "severity": severity,
+            "condition": condition,
+        })
     }
 }
 
@@ -185,6 +188,21 @@ mod tests {
         });
         let found = findings(&facts).into_iter().find(|it| it.verdict == Verdict::Unknown).unwrap();
         assert_eq!(found.what, "cannot read the status of n2: no answer within 5 s");
+    }
+
+    #[test]
+    fn only_the_named_topics_and_conditions_become_warnings() {
+        let mut facts = facts::testing::healthy();
+        facts::testing::change(&mut facts, 2, |state| {
+            let condition = |name| serving::health::Condition::warning(name, name, "look");
+            state.told.conditions = vec![condition("requests_rejected"), condition("disk_slow")];
+            state.told.unclean_starts = vec![0.0; 3];
+        });
+        let mut found = findings(&facts);
+        found.iter_mut().for_each(|it| it.warn_only(&["requests_rejected", "starts"].map(str::to_owned)));
+        let wrong = found.iter().filter(|it| it.verdict == Verdict::Wrong);
+        assert_eq!(Vec::from_iter(wrong.map(|it| it.what.as_str())), ["n2: disk_slow"]);
+        assert_eq!(problems(&found).len(), 3, "all are still shown");
     }
 
     #[test]

@@ -21,6 +21,9 @@ pub const ABOUT: &str = "peers";
 /// The key of the new connections that fail between members that are up.
 const CONNECTIONS_FAIL: &str = "connections fail";
 
+/// The key of the old disks in a cluster where no member serves.
+const DISKS_OLD: &str = "disks old";
+
 /// A member takes up to 8 s, and may first finish another caller's test.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -56,7 +59,8 @@ pub async fn run(client: &Client, members: &Result<Vec<Member>, CallError>) -> V
         let outcome = unless_not_found(alone.api_send(Method::POST, PATH, &()).await);
         AskedTest { asked, outcome: outcome.map_err(|failure| Failure::from(failure).what().to_owned()) }
     };
-    join_all(targets.into_iter().map(ask)).await
+    let calls: Vec<_> = targets.into_iter().map(ask).collect();
+    join_all(calls).await
 }
 
 /// The tests that were made.
@@ -96,12 +100,19 @@ pub fn cause_of_outage(facts: &Facts) -> Option<&'static str> {
     if failed.iter().any(|peer| made(facts).any(|test| test.member == peer.id)) {
         return Some(CONNECTIONS_FAIL);
     }
+    if made(facts).any(|test| test.has_old_disk) {
+        return Some(DISKS_OLD);
+    }
     let is_any_disk_slow = made(facts).any(|test| test.slow_sync_seconds.is_some());
     (failed.is_empty() && is_any_disk_slow).then_some(DISKS_SLOW)
 }
 
 pub fn findings(facts: &Facts) -> Vec<Finding> {
     let mut findings: Vec<_> = made(facts).filter_map(slow_disk).collect();
+    // Otherwise a member that serves reports them as a condition.
+    if facts.members.is_err() {
+        findings.extend(made(facts).filter(|test| test.has_old_disk).map(old_disk));
+    }
     findings.extend(failed_dials(facts).into_iter().map(FailedDial::into_finding));
     findings.extend(untested(facts).map(|what| Finding::unknown(ABOUT, what, "upgrade those members")));
     for AskedTest { asked, outcome } in &facts.peer_tests {
@@ -114,6 +125,13 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
         findings.push(Finding::fine(ABOUT, "each member can open a new connection to each other one"));
     }
     findings
+}
+
+fn old_disk(test: &PeerTest) -> Finding {
+    let what = format!("{} has started on an old copy of its data directory, and does not vote", test.name);
+    let next = "start the members that are down; if half or more have old copies, stop all, \
+                and run althing repair-quorum on the newest";
+    Finding::wrong("data", what, next).merged_as(DISKS_OLD)
 }
 
 fn slow_disk(test: &PeerTest) -> Option<Finding> {
@@ -276,6 +294,13 @@ mod tests {
         let walled = outage(&[(1, 2)]);
         assert_eq!(causes(&walled), ["n1 cannot open a new connection to n2: timed out"]);
         assert!(!advises_repair(&slow) && !advises_repair(&walled));
+
+        let mut reverted = outage(&[]);
+        reverted.peer_tests[1].outcome.as_mut().unwrap().as_mut().unwrap().has_old_disk = true;
+        assert_eq!(
+            causes(&reverted),
+            ["n2 has started on an old copy of its data directory, and does not vote"]
+        );
 
         let mut alone = outage(&[(1, 2), (1, 3)]);
         alone.peer_tests.truncate(1);
