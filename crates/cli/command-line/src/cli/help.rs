@@ -54,17 +54,23 @@ pub fn group(root: Command) -> Command {
 
 /// Appends examples to the help of every command below `parent`, which is called `path`.
 pub fn add_examples(parent: Command, path: &str) -> Command {
+    add_examples_from(parent, path, &Vec::from_iter(EXAMPLES.lines()))
+}
+
+/// Every start of the program runs this, so a subcommand searches only the `lines` of its parent.
+fn add_examples_from(parent: Command, path: &str, lines: &[&str]) -> Command {
     parent.mut_subcommands(|command| {
         let path = format!("{path} {}", command.get_name());
         let is_own = |line: &&str| {
             line.strip_prefix(&path).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
         };
-        let examples: Vec<&str> = EXAMPLES.lines().filter(is_own).collect();
+        let examples: Vec<&str> = lines.iter().copied().filter(is_own).collect();
         if examples.is_empty() {
             return command;
         }
         let notes = command.get_after_help().map(|notes| format!("{notes}\n\n")).unwrap_or_default();
-        add_examples(command.after_help(format!("{notes}Examples:\n  {}", examples.join("\n  "))), &path)
+        let help = format!("{notes}Examples:\n  {}", examples.join("\n  "));
+        add_examples_from(command.after_help(help), &path, &examples)
     })
 }
 
