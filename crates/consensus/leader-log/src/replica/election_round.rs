@@ -25,17 +25,22 @@ pub(crate) struct ElectionRounds {
     pub count: u32,
     /// The latest one is not abandoned before this time.
     until: Time,
+    /// How many own writes have begun the wait for the peers in the latest one.
+    writes: u32,
 }
 
 /// A peer may have to finish an earlier sync before it starts the one for its vote.
 const PEER_SYNCS: u32 = 2;
+
+/// A round needs the epoch and the vote, after a write that was under way. Further writes must not put off the next round for ever.
+const WRITES_MAX: u32 = 3;
 
 /// How often the wait doubles at most. The wait for slow disks has the same limit, since one sync that hung says little about the next.
 const DOUBLINGS_MAX: u32 = 3;
 
 impl ElectionRounds {
     pub(crate) fn begin(&mut self) {
-        *self = ElectionRounds { count: self.count.saturating_add(1), until: Time(0) };
+        *self = ElectionRounds { count: self.count.saturating_add(1), ..ElectionRounds::default() };
     }
 }
 
@@ -45,7 +50,8 @@ impl Replica {
         let was_writing = self.is_writing_for_round();
         let sync_time = if was_writing { self.writes.stalled_for(now.mono) } else { Duration::ZERO };
         self.writes.durable(now.mono, upto);
-        if was_writing && !self.is_writing_for_round() {
+        if was_writing && !self.is_writing_for_round() && self.election_rounds.writes < WRITES_MAX {
+            self.election_rounds.writes += 1;
             let until = now.mono + self.wait_for_peers(sync_time);
             self.election_rounds.until = until;
             self.election_timer.deadline = self.election_timer.deadline.max(until);
@@ -71,7 +77,8 @@ impl Replica {
 
     /// Forgets the failed rounds, in a protocol that knows that this replica need not wait for slower peers.
     pub fn end_backoff(&mut self) {
-        self.election_rounds = ElectionRounds { count: self.election_rounds.count.min(1), until: Time(0) };
+        self.election_rounds =
+            ElectionRounds { count: self.election_rounds.count.min(1), ..ElectionRounds::default() };
     }
 
     #[inline]

@@ -170,6 +170,30 @@ fn one_broken_connection_does_not_depose_the_leader() {
     cluster.assert_safe();
 }
 
+#[test]
+fn repeated_writes_of_the_vote_do_not_put_off_the_next_election_for_ever() {
+    let mut cluster = Cluster::new(3);
+    cluster.isolate(1);
+    // Two failed rounds, so that the node backs off.
+    for term in [1, 2] {
+        let message = Message::RequestVote {
+            term,
+            pre: false,
+            told: false,
+            incarnation: 3,
+            last: Slot(0),
+            last_term: 0,
+        };
+        cluster.step(1, Input::Recv { from: n(3), message });
+    }
+    for _ in 0..10 {
+        cluster.node(1).core.save_meta();
+        cluster.step(1, Input::Timer);
+        cluster.run_for(Duration::from_secs(1));
+    }
+    assert_eq!(cluster.role(1), Role::PreCandidate);
+}
+
 /// Pre-votes that cannot succeed must not raise any node's term.
 #[test]
 fn a_minority_never_raises_the_term() {
