@@ -86,6 +86,7 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
         let users = self.users.clone();
         let mut stopping = pin!(self.backend.host.shutdown().requested());
         self.caller = users.certified(self.peer).unwrap_or(Caller::Nobody);
+        let mut is_new = true;
         loop {
             if self.backend.share.is_spent() && !self.input.is_empty() {
                 let share = &self.backend.share;
@@ -105,6 +106,13 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
                 users.access_log().denied(self.as_logged(), "memcached", "a command before the login");
             }
             let is_incomplete = commands.is_empty();
+            if !is_incomplete
+                && std::mem::take(&mut is_new)
+                && matches!(&commands[0], Command::Run(operation, _) if operation.is_read())
+            {
+                // The client's last connection may have been accepted at the same moment, with a `noreply` write. Let that begin first.
+                tokio::task::yield_now().await;
+            }
             if self.execute(commands.into(), rights.unwrap_or(Some(Rights::default()))).await? == Flow::Close
             {
                 return self.flush().await;
