@@ -71,6 +71,10 @@ fn candidates(config: &node::Config, me: NodeId, stored: &[MemberInfo]) -> Candi
 /// Compares each new process's URLs with the stored ones. It does so once, because `members update` may name an address ahead of a move.
 async fn store_announced_urls(keyspaces: &Keyspaces, checked: &mut BTreeMap<NodeId, u64>) {
     let default = keyspaces.default_store();
+    // Until it has replayed its log, a member has outdated URLs, and a peer may have moved back to those.
+    if !default.is_serving() {
+        return;
+    }
     let followed = default.transport().starts().followed();
     let members = default.members();
     checked.retain(|id, _| followed.contains_key(id));
@@ -94,7 +98,7 @@ async fn store_announced_urls(keyspaces: &Keyspaces, checked: &mut BTreeMap<Node
 /// Returns whether the member answers at its stored URLs now.
 async fn store_if_moved(keyspaces: &Keyspaces, member: &MemberInfo, start: &Announcement) -> bool {
     let default = keyspaces.default_store();
-    if !default.is_serving() || !default.transport().is_connected(member.id) {
+    if !default.transport().is_connected(member.id) {
         return false;
     }
     let answers_at = |urls: Vec<String>| {
