@@ -131,7 +131,7 @@ impl Shard {
             self.publish_as_leader(&keyspaces, *group, batch).await
         } else if keyspaces.is_responsive(leader) && self.inspect(|state| state.may_publish(batch)).await {
             let forward = Forward { group: *group, batch: batch.clone() };
-            match keyspaces.rpc().call(leader, &FORWARD, &forward, 3 * round_timeout(&keyspaces)).await {
+            match keyspaces.rpc().call(leader, &FORWARD, &forward, forward_timeout(&keyspaces)).await {
                 Ok(answer) => answer,
                 Err(error) => Answer { receivers: None, is_in_doubt: matches!(error, CallError::Unknown(_)) },
             }
@@ -146,7 +146,9 @@ impl Shard {
 
     async fn publish_as_leader(&self, keyspaces: &Keyspaces, group: GroupId, batch: &Batch) -> Answer {
         let node = self.node();
-        if node.read_barrier(round_timeout(keyspaces)).await.is_err() || node.leader() != Some(node.id()) {
+        if node.read_barrier(keyspaces.config().election_timeout).await.is_err()
+            || node.leader() != Some(node.id())
+        {
             return Answer::default();
         }
         let begin = |state: &StateGuard<'_>| {
@@ -265,7 +267,12 @@ impl Shard {
     }
 }
 
-/// How long a member may take to confirm a round.
+/// How long a member may take to confirm a round. One that only pauses for a few seconds must keep its subscribers and blocked clients.
 fn round_timeout(keyspaces: &Keyspaces) -> Duration {
-    keyspaces.config().election_timeout
+    4 * keyspaces.config().election_timeout
+}
+
+/// Allows for the leader's barrier, one round that times out, and a round without the silent member.
+fn forward_timeout(keyspaces: &Keyspaces) -> Duration {
+    round_timeout(keyspaces) + 2 * keyspaces.config().election_timeout
 }
