@@ -19,7 +19,7 @@ use crate::mix::{Feature, rng_of};
 use crate::scratch::Scratch;
 use crate::setup::Setup;
 use crate::watchdog::Watchdog;
-use crate::{bucket, failing_requests, journal, scenario, schedule};
+use crate::{bucket, failing_requests, journal, scenario, schedule, sql};
 
 const JOB: &str = "job.json";
 const REPORT: &str = "report.json";
@@ -182,6 +182,9 @@ fn install_hooks(setup: &Setup, bug: Option<&str>) {
     }
     if setup.has(Feature::Buggify) {
         hooks::enable_buggify(setup.seed);
+    }
+    if setup.has(Feature::Mild) {
+        sql::keep_databases_up();
     }
     hooks::turn_knobs(setup.knobs.clone());
     hooks::fail_requests(failing_requests::fails);

@@ -37,10 +37,15 @@ enum Fault {
     Renaming,
 }
 
+/// A renaming needs no failure detection and so takes little time. Every run ends with one.
 pub fn check(site: &mut Site) -> anyhow::Result<String> {
     let mut rng = rng_of(site.setup.seed, "the node that fails");
-    let fault = pick(&mut rng, &[Fault::PowerLoss, Fault::Freeze, Fault::Partition, Fault::Renaming]);
+    let failure = pick(&mut rng, &[Fault::PowerLoss, Fault::Freeze, Fault::Partition]);
     let victim = rng.below(site.setup.members as u64) as usize;
+    Ok([check_fault(site, victim, failure)?, check_fault(site, victim, Fault::Renaming)?].join("; "))
+}
+
+fn check_fault(site: &mut Site, victim: usize, fault: Fault) -> anyhow::Result<String> {
     let ports = site.cluster.addresses(Holders::NODE_PORT);
     let own = ports[victim];
     let other = ports[(victim + 1) % site.setup.members];
@@ -83,6 +88,7 @@ pub fn check(site: &mut Site) -> anyhow::Result<String> {
     }
     await_service(other, &[&name])?;
     await_replicas(&site.admin())?;
+    slowly("the lock is free", || net::json(other, &format!("PUT {KEY}?release={successor}"), &Value::Null))?;
     Ok(format!("a lock passed on {took:.1?} after its node's {fault:?}, and the node's service came back"))
 }
 

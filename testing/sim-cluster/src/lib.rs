@@ -32,6 +32,7 @@ mod mirror;
 mod mix;
 mod narrow;
 mod outages;
+mod outside;
 mod processes;
 mod races;
 mod round_trips;

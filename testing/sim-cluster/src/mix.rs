@@ -13,6 +13,7 @@ use anyhow::bail;
 use types::{Fingerprinter, Rng};
 
 use self::Feature::*;
+use self::Odds::{Every, Percent};
 use crate::args::Options;
 use crate::services::{self, SERVICES, Service};
 use crate::{lasting, mild};
@@ -46,41 +47,59 @@ pub enum Feature {
     Knobs,
 }
 
-/// A feature, its name, and the percentages of large and of small seeds that draw it. It then stays out if it conflicts with an earlier choice.
-type Row = (Feature, &'static str, [u64; 2]);
+/// Which seeds draw a feature.
+#[derive(Clone, Copy)]
+enum Odds {
+    Percent(u64),
+    /// The multiples of this number.
+    Every(u64),
+}
 
-/// These decide the other draws, and are drawn only if no option pins a feature or a service. So a command that aims at some
-/// workload keeps its long schedule.
-const SHAPES: &[Row] = &[(Small, "small", [98, 0]), (Mild, "mild", [0, 20])];
+/// A feature, its name, and its odds in large and in small seeds. It stays out if it conflicts with an earlier choice.
+type Row = (Feature, &'static str, [Odds; 2]);
+
+/// This and [`MILDNESS`] decide the other draws, and are drawn only if no option pins a feature or a service. So a command that aims at
+/// some workload keeps its long schedule.
+const SIZE: &[Row] = &[(Small, "small", [Percent(98), Percent(0)])];
+const MILDNESS: &[Row] = &[(Mild, "mild", [Percent(0), Percent(25)])];
 
 /// Each adds a costly part to a run, and allows only some services.
+///
+/// Small seeds take turns, because chance would leave most campaigns without some phase. The periods are distinct primes, so phases
+/// still meet, and a phase that takes its variant from the seed's remainder has each variant in turn.
 const PHASES: &[Row] = &[
-    (Mirror, "mirror", [12, 2]),
-    (Attrition, "attrition", [4, 1]),
-    (Lasting, "lasting", [18, 4]),
-    (Forks, "forks", [20, 7]),
-    (Bucket, "bucket", [8, 2]),
-    (Narrow, "narrow", [15, 1]),
-    (Archive, "archive", [35, 6]),
-    (Restore, "restore", [40, 6]),
-    (Disks, "disks", [40, 5]),
+    (Mirror, "mirror", [Percent(12), Every(59)]),
+    (Attrition, "attrition", [Percent(4), Every(97)]),
+    (Lasting, "lasting", [Percent(18), Every(13)]),
+    (Forks, "forks", [Percent(20), Every(19)]),
+    (Bucket, "bucket", [Percent(8), Every(67)]),
+    (Narrow, "narrow", [Percent(15), Every(71)]),
+    (Archive, "archive", [Percent(35), Every(29)]),
+    (Restore, "restore", [Percent(40), Every(31)]),
+    (Disks, "disks", [Percent(40), Every(17)]),
 ];
 
 /// These cost little.
 const SETTINGS: &[Row] = &[
-    (Authentication, "authentication", [30, 25]),
-    (Encryption, "encryption", [33, 33]),
-    (PeerTls, "peer-tls", [20, 20]),
-    (Zones, "zones", [33, 33]),
-    (InterruptedStart, "interrupted-start", [33, 15]),
-    (LinkRates, "link-rates", [50, 50]),
-    (Buggify, "buggify", [66, 66]),
-    (Knobs, "knobs", [85, 85]),
+    (Authentication, "authentication", [Percent(30), Percent(25)]),
+    (Encryption, "encryption", [Percent(33); 2]),
+    (PeerTls, "peer-tls", [Percent(20); 2]),
+    (Zones, "zones", [Percent(33); 2]),
+    (InterruptedStart, "interrupted-start", [Percent(33), Percent(15)]),
+    (LinkRates, "link-rates", [Percent(50); 2]),
+    (Buggify, "buggify", [Percent(66); 2]),
+    (Knobs, "knobs", [Percent(85); 2]),
 ];
+
+/// Whether it is the seed's turn for a phase that a BFT cluster cannot have.
+pub fn has_turn_without_bft(seed: u64) -> bool {
+    let mut bft = Mix { features: vec![Bft], ..Mix::default() };
+    PHASES.iter().any(|(feature, name, [_, small])| small.hits(seed, name) && !bft.add_feature(*feature))
+}
 
 /// Every feature that an option can name, with that name.
 pub fn features() -> impl Iterator<Item = (Feature, &'static str)> {
-    [SHAPES, PHASES, SETTINGS].into_iter().flatten().map(|(feature, name, _)| (*feature, *name))
+    [SIZE, MILDNESS, PHASES, SETTINGS].into_iter().flatten().map(|(feature, name, _)| (*feature, *name))
 }
 
 /// Features that one run cannot have together.
@@ -146,9 +165,12 @@ impl Mix {
         let is_unpinned =
             options.draws_services() && mix.services.is_empty() && mix.features.iter().all(|it| *it == Bft);
         if is_unpinned {
-            mix.draw_features(seed, options, SHAPES);
+            mix.draw_features(seed, options, SIZE);
         }
         mix.draw_features(seed, options, PHASES);
+        if is_unpinned {
+            mix.draw_features(seed, options, MILDNESS);
+        }
         let lasting = mix.has(Lasting).then(|| lasting::Lasting::of(seed));
         let is_small = mix.has(Small) || mix.has(Mild);
         // Before the settings, which would keep some services out of most seeds. A lasting fault brings its own services.
@@ -159,6 +181,8 @@ impl Mix {
         let needed = match lasting {
             Some(fault) => fault.services(),
             None if mix.has(Mild) => &[mild::SERVICE],
+            // Without a placed keyspace, a death moves only a vote.
+            None if mix.has(Attrition) && options.draws_services() => &["placed-etcd"],
             None => &[],
         };
         let draws_many = !is_small
@@ -166,7 +190,7 @@ impl Mix {
             && lasting.is_none_or(|fault| fault.allows_other_services());
         for service in services::all() {
             if needed.contains(&service.name)
-                || (draws_many && is_drawn(seed, options, service.name, service.percent))
+                || (draws_many && is_drawn(seed, options, service.name, Percent(service.percent)))
             {
                 mix.add_service(service);
             }
@@ -182,10 +206,10 @@ impl Mix {
     }
 
     fn draw_features(&mut self, seed: u64, options: &Options, rows: &[Row]) {
-        for (feature, name, [large_percent, small_percent]) in rows {
-            let percent = if self.has(Small) { small_percent } else { large_percent };
+        for (feature, name, [large, small]) in rows {
+            let odds = if self.has(Small) { small } else { large };
             let sets_members = matches!(feature, Attrition | Lasting) && options.members.is_some();
-            if !options.plain && !sets_members && is_drawn(seed, options, name, *percent) {
+            if !options.plain && !sets_members && is_drawn(seed, options, name, *odds) {
                 self.add_feature(*feature);
             }
         }
@@ -262,8 +286,17 @@ impl std::fmt::Display for Mix {
     }
 }
 
-fn is_drawn(seed: u64, options: &Options, name: &str, percent: u64) -> bool {
-    !options.leaves_out(name) && rng_of(seed, name).below(100) < percent
+impl Odds {
+    fn hits(self, seed: u64, name: &str) -> bool {
+        match self {
+            Percent(percent) => rng_of(seed, name).below(100) < percent,
+            Every(period) => seed.is_multiple_of(period),
+        }
+    }
+}
+
+fn is_drawn(seed: u64, options: &Options, name: &str, odds: Odds) -> bool {
+    !options.leaves_out(name) && odds.hits(seed, name)
 }
 
 /// The random stream of the choice with this name.

@@ -15,7 +15,9 @@ use workloads::locks::Locks;
 use workloads::memcached::Items;
 use workloads::mild::WaitingClients;
 use workloads::outbox::Outbox;
-use workloads::redis::{AclUsers, Cache, Fallback, Followers, MemoryOnly, RedisKeys, Scripts, Structures};
+use workloads::redis::{
+    AclUsers, Cache, Fallback, Followers, Growth, MemoryOnly, RedisKeys, Scripts, Structures,
+};
 use workloads::registry::{Instances, NodeNames, Routes};
 use workloads::sagas::Sagas;
 use workloads::services::{ETCD_LOAD, SHARDED};
@@ -34,7 +36,7 @@ use crate::site::Site;
 use crate::sql::Application;
 use crate::sql::hangs::{self, Payouts};
 use crate::system_quota::SystemQuota;
-use crate::{consul_nodes, mild, outages, races, round_trips};
+use crate::{consul_nodes, mild, outages, outside, races, round_trips};
 
 /// The service whose keyspace has no files.
 pub const MEMORY_ONLY: &str = "memory-only";
@@ -50,11 +52,11 @@ const WEIGHT_MAX: u64 = 16;
 /// Races are costly, and keep the knobs out of their seed.
 const RACE_WEIGHT: u64 = 5;
 
-/// Without a fault, the clients of these get no errors, except at their own time limits. The databases of `sql` have faults of their own.
+/// Without a fault, the clients of these get no errors, except at their own time limits.
 #[rustfmt::skip]
 const NEVER_REFUSED: &[&str] = &[
     "etcd", "placed-etcd", "redis", "placed-redis", "sharded-redis", "memcached", "zookeeper", "eventual", "locks", "transactions", "outbox",
-    "sagas", "registry", "gateway", "jobs", "placed-jobs", "consul-locks", "memcached-tickets", "zookeeper-tickets", mild::SERVICE,
+    "sql", "sagas", "registry", "gateway", "jobs", "placed-jobs", "consul-locks", "memcached-tickets", "zookeeper-tickets", mild::SERVICE,
 ];
 
 const REDIS: Option<&str> = Some("--model redis");
@@ -159,6 +161,10 @@ const EXTRAS: &[Service] = &[
     service!(NODE_NAMES, 8, |cluster| Inserts(NodeNames(cluster.addresses("default")))).in_system(),
     service!("memcached-tickets", 12, Tickets(Items)).on("memcached", None),
     service!("zookeeper-tickets", 12, Tickets(Znodes("zookeeper"))).on("zookeeper", None),
+    service!("growing-values", 6, Growth("bounded")).on("bounded", Some(Growth::KEYSPACE_OPTIONS)),
+    // These features choose the destination of backups, or the members' addresses.
+    service!(outside::SERVICE, 6, Inserts(RedisKeys(outside::KEYSPACE))).on(outside::KEYSPACE, REDIS).afterwards(outside::check)
+        .excluding(&[Feature::Archive, Feature::Bucket, Feature::Restore, Feature::Disks]),
     service!(mild::SERVICE, 0, |cluster| WaitingClients { keyspace: mild::KEYSPACE, has_memcached: cluster.port_names().any(|it| it == "memcached") })
         .on(mild::KEYSPACE, REDIS).needing(Feature::Mild),
 ];
@@ -191,8 +197,8 @@ impl Service {
         Service {
             name,
             percent,
-            // A higher percentage only makes up for the seeds that do not allow the service.
-            weight: if percent < WEIGHT_MAX { percent } else { WEIGHT_MAX },
+            // A high percentage only makes up for the seeds that do not allow the service, and a low one keeps large seeds short.
+            weight: if 2 * percent < WEIGHT_MAX { 2 * percent } else { WEIGHT_MAX },
             port: "",
             create: None,
             uses_system: false,

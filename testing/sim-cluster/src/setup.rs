@@ -15,7 +15,7 @@ use crate::args::Options;
 use crate::lasting::{Lasting, SMALL_MEMORY};
 use crate::mix::{Feature, Mix, rng_of};
 use crate::services::CACHE;
-use crate::{archive, attrition, bucket, first_start, forks};
+use crate::{archive, attrition, bucket, first_start, forks, mix, outside};
 
 /// Holds the key of clusters that encrypt their data.
 pub const KEY_FILE: &str = "data.key";
@@ -65,7 +65,10 @@ impl Setup {
         if let Some(name) = &options.protocol {
             protocol = name.parse()?;
         } else if is_bft(protocol)
-            && (options.all_services || options.members.is_some() || Mix::draw(seed, options, true).is_err())
+            && (options.all_services
+                || options.members.is_some()
+                || mix::has_turn_without_bft(seed)
+                || Mix::draw(seed, options, true).is_err())
         {
             protocol = ProtocolName::default();
         }
@@ -76,9 +79,12 @@ impl Setup {
             () if mix.has(Feature::Lasting) => Some(Lasting::of(seed).members(seed)),
             () => None,
         };
-        // Only a fourth member lets the operator remove one that has placed replicas.
-        let usual: &[usize] =
-            if mix.has(Feature::Small) { &[3, 3, 3, 3, 3, 3, 3, 4] } else { &[3, 3, 3, 3, 4, 5] };
+        let usual: &[usize] = match mix.has(Feature::Small) {
+            // Only with a fourth member can a placed replica move, and does a member lack one.
+            true if mix.services.iter().any(|it| it.needs_three_members()) => &[3, 4],
+            true => &[3, 3, 3, 3, 3, 3, 3, 4],
+            false => &[3, 3, 3, 3, 4, 5],
+        };
         let members = options.members.or(needed).unwrap_or(pick(&mut rng, usual));
         ensure!(needed.is_none_or(|needed| needed == members), "{mix} cannot run with {members} members");
         // The first is shorter than the long faults, and the second is the default.
@@ -146,8 +152,6 @@ impl Setup {
                     self.protocol.capabilities().extras.contains(&consensus::Extra::Quiescence)
                 }
                 "memory-limit" => !self.has_service(CACHE) && !self.has(Feature::Lasting),
-                // A member that has missed the log installs a checkpoint, and must then send its blocked clients away.
-                "snapshot-count" | "snapshot-catchup-entries" => !self.has(Feature::Mild),
                 "disk-reserve" => !self.has(Feature::Lasting),
                 "trace-memory" if self.has_service(crate::traces::SERVICE) => false,
                 // That dialogue reads traces.
@@ -177,6 +181,7 @@ impl Setup {
             }
         }
         flags.extend(self.has_service(crate::services::NODE_NAMES).then(|| "--strict-consul".to_owned()));
+        flags.extend(self.has_service(outside::SERVICE).then(|| format!("--backup-to={}", outside::SHARE)));
         flags.extend(self.forks.flags());
         flags
     }

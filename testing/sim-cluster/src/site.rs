@@ -151,6 +151,9 @@ impl Site {
             );
         }
         place(&mut cluster, subnet)?;
+        if setup.has_service(crate::outside::SERVICE) {
+            cluster.nodes.iter_mut().for_each(|node| node.peer_host = sim_env::host_name(node.ip));
+        }
         let network = Arc::new(Mutex::new(Network::new(setup.seed, NetworkProfile::RELIABLE)));
         Ok(Site {
             states: (0..=setup.members)

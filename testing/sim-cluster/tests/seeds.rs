@@ -125,6 +125,21 @@ fn waiting_clients_are_served_beside_slow_and_impatient_neighbours_and_through_a
     }
 }
 
+/// One of the pauses moves the coordinator.
+#[test]
+fn transactions_get_their_outcomes_and_listeners_stay_while_each_member_pauses() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(
+        dir.path().join("faults"),
+        "at 0s for 3s pause n1\nat 5s for 3s pause n2\nat 10s for 3s pause n3",
+    )
+    .unwrap();
+    let (code, output) = run(dir.path(), &format!("--seed 1 --with mild --service sql {SCRIPTED} --json"));
+    assert_eq!(code, Some(0), "{output}");
+    let (report, _) = output.split_once('\n').unwrap();
+    assert!(report.contains("the next leader answers for a lost one"), "{output}");
+}
+
 /// The page's table is the budget. A job that gets shorter changes it too, so that the gain is kept.
 #[test]
 fn jobs_take_the_round_trips_that_are_published() {

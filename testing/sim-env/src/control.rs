@@ -14,6 +14,9 @@ pub const CONTROLLER_IP: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 100);
 /// Packets to it are dropped. The name `silent-first.test` has this address, and then [`CONTROLLER_IP`].
 pub(crate) const SILENT_IP: Ipv4Addr = Ipv4Addr::new(10, 255, 255, 1);
 
+/// Ends each [`host_name`].
+pub(crate) const MACHINE_DOMAIN: &str = ".machine.test";
+
 const MAIN_STACK_BYTES: usize = 8 << 20;
 const PANICKED: i32 = 101;
 const KILLED: i32 = 137;
@@ -93,6 +96,21 @@ pub fn set_alias(from: Machine, address: Ipv4Addr, to: Machine) {
 pub fn drop_large_packets(between: Option<(Machine, Machine)>) {
     let links = between.map(|(a, b)| [(a.ip(), b.ip()), (b.ip(), a.ip())]);
     with(|kernel| kernel.net.links.dropping_large = links.into_iter().flatten().collect());
+}
+
+/// A name that resolves to this address.
+pub fn host_name(ip: Ipv4Addr) -> String {
+    format!("{ip}{MACHINE_DOMAIN}")
+}
+
+/// While this is set, the lookup of a [`host_name`] fails after a long wait, except on the controller's machine.
+pub fn set_name_server_silent(is_silent: bool) {
+    with(|kernel| kernel.is_name_server_silent = is_silent);
+}
+
+/// Blocks whoever opens or examines a path through a directory with this name, as a hard NFS mount does without its server. `None` mends it.
+pub fn set_hung_share(directory: Option<&'static str>) {
+    with(|kernel| kernel.disks.hung_share = directory);
 }
 
 /// Resets both ends of every connection between two machines.

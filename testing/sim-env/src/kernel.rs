@@ -59,6 +59,7 @@ pub(crate) struct Kernel {
     pub(crate) processes: Vec<ProcessState>,
     /// The threads that have not returned, by their `pthread_t`.
     pub(crate) pthreads: BTreeMap<libc::pthread_t, usize>,
+    pub(crate) is_name_server_silent: bool,
     pub(crate) fingerprint: u64,
     pub(crate) capture: Option<Box<dyn Write + Send>>,
     /// Each thread has its own random bytes, so that one more request changes nothing for the others.
@@ -195,6 +196,7 @@ impl Simulation {
             machines: vec![MachineState { ip, clock: Clock::default() }],
             processes: vec![ProcessState::default()],
             pthreads: BTreeMap::new(),
+            is_name_server_silent: false,
             fingerprint: 0,
             capture: None,
             threads: Vec::new(),

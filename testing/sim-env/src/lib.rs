@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Threads are real, but only one runs at a time, and the seed chooses which. When all are blocked, time jumps to the next event.
-//! There are no child processes, signals, IPv6 or DNS.
+//! There are no child processes, signals or IPv6, and only a few host names.
 
 #![cfg(all(target_os = "linux", target_env = "gnu"))]
 
@@ -24,8 +24,9 @@ mod scheduler;
 
 pub use calls::disable_address_randomization;
 pub use control::{
-    CONTROLLER_IP, Machine, Process, bytes_sent, drop_large_packets, exit, fingerprint, now,
-    reset_connections, run, set_alias, set_network, set_rate, with_capture,
+    CONTROLLER_IP, Machine, Process, bytes_sent, drop_large_packets, exit, fingerprint, host_name, now,
+    reset_connections, run, set_alias, set_hung_share, set_name_server_silent, set_network, set_rate,
+    with_capture,
 };
 pub use disk::DiskFaults;
 

@@ -196,9 +196,10 @@ impl Workload for Outbox {
         let operate = |member: &mut SocketAddr| {
             let number = sent.fetch_add(1, Ordering::Relaxed);
             let (name, should_commit) = (format!("outbox-{number}"), !number.is_multiple_of(4));
-            let has_committed = self.transact(*member, &name, should_commit)?;
+            let answer = self.transact(*member, &name, should_commit)?;
+            let has_committed = answer.status == 200;
             lock(&told).insert(name, has_committed);
-            ensure!(has_committed || !should_commit, "aborted");
+            ensure!(has_committed || !should_commit, "aborted: {}", answer.body);
             Ok(())
         };
         add_slow_service(member, receivers.calls.clone())?;
@@ -252,23 +253,29 @@ impl Outbox {
     fn transact_in_pair(&self, member: SocketAddr, first: &str) -> anyhow::Result<()> {
         let run = |name: &str, more: Value| {
             let operations: Vec<_> = items(&self.operations(name)).cloned().chain([more]).collect();
-            net::json(
-                member,
-                "POST /althing/v1/transactions",
-                &json!({ "id": name, "operations": operations }),
-            )
+            let body = json!({ "id": name, "operations": operations }).to_string();
+            let response = net::request(member, "POST /althing/v1/transactions", &body)?;
+            // The two are concurrent, so the second one's check may rightly fail.
+            let came_too_soon = response.status == 409 && response.body.contains("the check of");
+            ensure!(response.status == 200 || came_too_soon, "{} {}", response.status, response.body);
+            Ok(())
         };
         std::thread::scope(|scope| {
             let slow = scope.spawn(|| run(first, json!({ "resource": SLOW, "payload": {} })));
             std::thread::sleep(SLOW_COMMIT / 3);
             let second =
                 run(&format!("{first}{SECOND}"), json!({ "check": format!("outbox/{first}"), "value": "" }));
-            slow.join().expect("the client does not panic").and(second).map(drop)
+            slow.join().expect("the client does not panic").and(second)
         })
     }
 
-    /// Returns whether it committed.
-    fn transact(&self, member: SocketAddr, name: &str, should_commit: bool) -> anyhow::Result<bool> {
+    /// Fails unless the answer tells the outcome.
+    fn transact(
+        &self,
+        member: SocketAddr,
+        name: &str,
+        should_commit: bool,
+    ) -> anyhow::Result<cluster::http::Response> {
         let (path, operations) = ("/althing/v1/transactions", self.operations(name));
         let response = if should_commit {
             net::request(
@@ -287,7 +294,7 @@ impl Outbox {
             net::request(member, &step("commit"), "{}")?
         };
         match response.status {
-            200 | 409 => Ok(response.status == 200),
+            200 | 409 => Ok(response),
             status => bail!("the outcome is unknown: {status} {}", response.body),
         }
     }

@@ -41,7 +41,7 @@ type Step = fn(&mut Run<'_>, usize) -> anyhow::Result<()>;
 const STEPS: [(&str, Step); 9] = [
     ("restarts", restart),
     ("moves", move_alone),
-    ("swaps its address", swap),
+    ("swaps its address, and swaps back", swap_and_back),
     ("moves with all others", move_all),
     ("returns while its old process is frozen", return_beside_frozen),
     ("is cloned while it runs", clone_beside_original),
@@ -70,8 +70,10 @@ pub fn run(site: &mut Site) -> anyhow::Result<()> {
     let ledger = Ledger::start(site)?;
     let mut run = Run { fleet: Fleet::take_over(site, ledger.addresses())?, ledger, rng };
     run.check()?;
-    for _ in 0..run.rng.between(2, 4) {
-        let (what, step) = pick(&mut run.rng, &STEPS);
+    // Seeds take turns at the first step, so that a campaign has each.
+    let mut steps = vec![STEPS[(run.fleet.site().setup.seed % STEPS.len() as u64) as usize]];
+    steps.extend((0..run.rng.between(1, 3)).map(|_| pick(&mut run.rng, &STEPS)));
+    for (what, step) in steps {
         let node = run.rng.below(run.fleet.len() as u64) as usize;
         let what = format!("{} {what}", run.fleet.name(node));
         journal::note(None, "disks", &what);
@@ -175,6 +177,13 @@ fn move_alone(run: &mut Run<'_>, node: usize) -> anyhow::Result<()> {
         run.check_undisturbed(node)?;
     }
     Ok(())
+}
+
+/// After the way back, the members' last checkpoints may have the current URLs, and their logs outdated ones.
+fn swap_and_back(run: &mut Run<'_>, node: usize) -> anyhow::Result<()> {
+    swap(run, node)?;
+    run.check()?;
+    swap(run, node)
 }
 
 fn swap(run: &mut Run<'_>, node: usize) -> anyhow::Result<()> {

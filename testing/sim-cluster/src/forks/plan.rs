@@ -115,9 +115,10 @@ impl Plan {
         for _ in 0..pick(&mut rng, &[0, 1, 1, 2, 2]) {
             forks.push(Fork::draw(pick(&mut rng, &kinds), &mut rng));
         }
-        // A stale backup has no orders.
         let drawn = rng.below(forks.len() as u64) as usize;
-        let with_orders = if forks[drawn].kind == Kind::StaleRestore { 0 } else { drawn };
+        // The first kinds take turns, so each gets the orders in a campaign. A stale backup has none.
+        let is_turn_of_first = mix.has(Feature::Small) && !seed.is_multiple_of(2);
+        let with_orders = if is_turn_of_first || forks[drawn].kind == Kind::StaleRestore { 0 } else { drawn };
         forks[with_orders].has_orders = true;
         // Orders need a cluster with no other open work.
         for index in (0..forks.len() - 1).filter(|index| ![*index, index + 1].contains(&with_orders)) {

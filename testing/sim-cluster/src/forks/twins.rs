@@ -44,6 +44,7 @@ impl MemberCopy {
         let replacements = [
             (original.data_dir.display().to_string(), directory.display().to_string()),
             (format!("{}:", original.ip), format!("{ip}:")),
+            (sim_env::host_name(original.ip), sim_env::host_name(ip)),
         ];
         let moved = |flag: String| replacements.iter().fold(flag, |flag, (old, new)| flag.replace(old, new));
         Ok(MemberCopy { ip, flags: site.cluster.flags(node).into_iter().map(moved).collect() })

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -20,6 +21,13 @@ use super::markers::Markers;
 const TROUBLE_EVERY: u32 = 30;
 const TROUBLE_MS_MAX: u64 = 1_500;
 const WORK_MS_MAX: u64 = 100;
+
+static HAS_OUTAGES: AtomicBool = AtomicBool::new(true);
+
+/// Lets all databases be slow at worst. An outage would be a cause for a refusal.
+pub fn keep_databases_up() {
+    HAS_OUTAGES.store(false, Ordering::Relaxed);
+}
 
 #[derive(Serialize, Deserialize)]
 pub enum Request {
@@ -112,7 +120,9 @@ impl State {
             }
             Request::List => json!(self.prepared),
         };
-        let Some(outage) = trouble() else { return Some(answer) };
+        let Some(outage) = trouble().filter(|_| HAS_OUTAGES.load(Ordering::Relaxed)) else {
+            return Some(answer);
+        };
         self.down_until = sim_env::now() + outage;
         None
     }

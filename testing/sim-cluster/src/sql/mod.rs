@@ -20,6 +20,7 @@ use serde_json::json;
 use workloads::{Target, Workload, net};
 
 use self::database::Database;
+pub use self::database::keep_databases_up;
 use types::sync::lock;
 
 const PAUSE: Duration = Duration::from_millis(200);

@@ -79,6 +79,7 @@ replace! {
 }
 
 fn open_file(directory: c_int, path: &CStr, flags: c_int, mode: c_uint) -> io::Result<RawFd> {
+    disk::await_share(as_path(path));
     kernel::with(|kernel| {
         if let Some(file) = host::open_system_file(kernel, as_path(path))? {
             return Ok(file.into_raw_fd());

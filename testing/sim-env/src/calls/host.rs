@@ -1,16 +1,20 @@
 //! Clocks, randomness, and what else a program can ask about its host.
 
 use std::ffi::{CStr, CString, c_char, c_int, c_uint, c_void};
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use libc::{addrinfo, clockid_t, cpu_set_t, pid_t, timespec};
 
 use super::{fail, replace, slice_mut};
-use crate::control::{CONTROLLER_IP, SILENT_IP};
+use crate::control::{CONTROLLER_IP, MACHINE_DOMAIN, SILENT_IP};
 use crate::kernel::with;
 
 const PROCESSORS: usize = 2;
 const FIRST_PID: pid_t = 1 << 23;
+
+/// By default, the C library asks a name server twice, and waits 5 s each time.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Since Linux 6.17 a process has few hash slots for its futexes, and here a thousand threads wait on one each.
 const PR_FUTEX_HASH: c_int = 78;
@@ -50,6 +54,13 @@ replace! {
                 error => error,
             };
         }
+        if !name.is_null() && let Some(address) = machine_address(CStr::from_ptr(name)) {
+            if with(|kernel| kernel.is_name_server_silent && kernel.ip() != CONTROLLER_IP) {
+                std::thread::sleep(LOOKUP_TIMEOUT);
+                return libc::EAI_AGAIN;
+            }
+            return real(address.as_ptr(), service, hints, found);
+        }
         if name.is_null() || CStr::from_ptr(name) != c"localhost" {
             return libc::EAI_NONAME;
         }
@@ -70,6 +81,11 @@ replace! {
     fn isatty(fd: c_int) -> c_int {
         0
     }
+}
+
+fn machine_address(name: &CStr) -> Option<CString> {
+    let ip: Ipv4Addr = name.to_str().ok()?.strip_suffix(MACHINE_DOMAIN)?.parse().ok()?;
+    CString::new(ip.to_string()).ok()
 }
 
 pub(super) fn read_clock(clock: clockid_t) -> Duration {

@@ -9,7 +9,7 @@ use std::ptr::null_mut;
 use super::files::{as_path, checked, or_errno, status};
 use super::replace;
 use crate::clock::Clock;
-use crate::disk::host;
+use crate::disk::{self, host};
 use crate::kernel;
 
 const BLOCK_BYTES: u64 = 4096;
@@ -22,6 +22,10 @@ const OPEN_FILES_MAX: u64 = 65_536;
 replace! {
     // The standard library makes every `stat` through this call.
     fn statx(directory: c_int, path: *const c_char, flags: c_int, mask: c_uint, out: *mut libc::statx) -> c_int {
+        // The standard library tests for this call with a null pointer.
+        if !path.is_null() {
+            disk::await_share(as_path(CStr::from_ptr(path)));
+        }
         status(kernel::with(|kernel| {
             checked(real(directory, path, flags, mask, out))?;
             host::check_visible(as_path(CStr::from_ptr(path)))?;
@@ -77,12 +81,14 @@ replace! {
     }
 
     fn realpath(path: *const c_char, out: *mut c_char) -> *mut c_char {
+        disk::await_share(as_path(CStr::from_ptr(path)));
         let path = kernel::with(|_| host::canonicalize(as_path(CStr::from_ptr(path))));
         or_errno(path.and_then(|path| return_path(&path, out, libc::PATH_MAX as usize)), null_mut())
     }
 }
 
 fn free_blocks(path: &CStr) -> io::Result<u64> {
+    disk::await_share(as_path(path));
     kernel::with(|kernel| {
         let volume = kernel.disks.volume_at(&as_path(path).canonicalize()?);
         Ok(volume.and_then(|volume| volume.faults.room).unwrap_or(FREE_BYTES) / BLOCK_BYTES)

@@ -37,6 +37,8 @@ pub(crate) struct Disks {
     /// By the host's inode number, which must not decide any order.
     inodes: BTreeMap<u64, Inode>,
     inode_count: u64,
+    /// The name of a directory whose file system does not answer.
+    pub(crate) hung_share: Option<&'static str>,
     /// The sorted entries of each open `DIR`, by its address, and how many were read.
     pub(crate) listings: BTreeMap<usize, (Vec<libc::dirent64>, usize)>,
 }
@@ -185,6 +187,15 @@ pub(crate) fn before_write(fd: RawFd, len: usize) -> Result<(), i32> {
 pub(crate) fn before_write_at(fd: RawFd, offset: Option<u64>, len: usize) -> io::Result<()> {
     sleep(faults_of(fd).slow);
     kernel::with(|kernel| kernel.disks.record_write(fd, offset, len as u64, kernel.now))
+}
+
+/// Blocks while `path` leads through a share that hangs.
+pub(crate) fn await_share(path: &Path) {
+    while kernel::with(|kernel| kernel.disks.hung_share)
+        .is_some_and(|share| path.iter().any(|part| part == share))
+    {
+        sleep(RETRY_INTERVAL);
+    }
 }
 
 /// Syncs a file or a directory. The time passes first, so that a crash can come between a write and its sync.

@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use anyhow::bail;
+use anyhow::ensure;
 use types::sync::lock;
 
 use crate::applications::incidents::{self, Incidents};
@@ -12,6 +12,7 @@ use crate::excuses;
 
 /// How long a fault still explains an error: a member that was down has to start and catch up.
 const AFTERMATH: Duration = Duration::from_secs(10);
+const SHOWN_MAX: usize = 5;
 
 /// `None` while nobody watches.
 static WATCHED: Mutex<Option<Vec<Refusal>>> = Mutex::new(None);
@@ -31,9 +32,11 @@ struct Refusal {
 
 impl Refusal {
     /// A mild trouble can move the leader of `system`. A transaction without a decision cannot outlive its coordinator, since the next one
-    /// presumes that it was aborted.
+    /// presumes that it was aborted. Its client must be told so: an unknown outcome is not excused.
     fn is_of_old_coordinator(&self) -> bool {
-        ["transactions", "outbox"].contains(&self.workload) && self.error.contains("the leader changed")
+        let aborts = ["the leader changed before the", "was rolled back when the leader changed"];
+        ["transactions", "outbox", "sql"].contains(&self.workload)
+            && aborts.iter().any(|abort| self.error.contains(abort))
     }
 }
 
@@ -70,18 +73,18 @@ fn judge(refusals: &[Refusal], incidents: &Incidents) -> anyhow::Result<()> {
     let mut unexplained = Vec::new();
     for refusal in refusals {
         let fault = incidents::fault_during(incidents, &(refusal.at..refusal.at), AFTERMATH);
-        match fault.or(refusal.is_of_old_coordinator().then_some("a new transaction coordinator")) {
+        match fault.or(refusal.is_of_old_coordinator().then_some("an abort by a new transaction coordinator"))
+        {
             Some(fault) => excuses::grant("a client was refused", fault),
             None => unexplained.push(refusal),
         }
     }
-    let Some(Refusal { at, workload, member, error }) = unexplained.first() else { return Ok(()) };
-    bail!(
-        "no fault explains {} errors; the first came {:.1?} ago, for {workload} at n{}: {error}",
-        unexplained.len(),
-        at.elapsed(),
-        member + 1
-    )
+    let describe = |Refusal { at, workload, member, error }: &Refusal| {
+        format!("\n{:.1?} ago, for {workload} at n{}: {error}", at.elapsed(), member + 1)
+    };
+    let first: String = unexplained.iter().copied().take(SHOWN_MAX).map(describe).collect();
+    ensure!(unexplained.is_empty(), "no fault explains {} errors:{first}", unexplained.len());
+    Ok(())
 }
 
 #[cfg(test)]

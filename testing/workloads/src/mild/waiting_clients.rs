@@ -1,4 +1,4 @@
-//! At each member, clients of Redis and etcd that would wait a minute for a reply, and one that asks for none.
+//! At each member, clients of Redis and etcd that would wait a minute for a reply, one that asks for none, a subscriber and a blocked worker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufReader, Write};
@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 use cluster::wait::eventually;
 use cluster::{http, redis};
 use serde_json::json;
@@ -67,6 +67,15 @@ struct Client {
     waits: Vec<Range<Instant>>,
 }
 
+/// Connections that stay open, and wait for what a producer at another member sends.
+struct Listeners {
+    producer: redis::Connection,
+    subscriber: redis::Connection,
+    worker: redis::Connection,
+    /// Of the channel and of the list.
+    name: String,
+}
+
 /// Keys that were written without a reply, each with the time at which it was sent.
 #[derive(Default)]
 struct Unanswered {
@@ -89,6 +98,11 @@ impl Workload for WaitingClients {
         let (waits, unanswered) = std::thread::scope(|scope| {
             let redis = scope.spawn(|| wait(Protocol::Redis, self.keyspace));
             let etcd = scope.spawn(|| wait(Protocol::Etcd, "default"));
+            scope.spawn(|| {
+                cluster.pinned_clients(self.keyspace, 2 * PAUSE, |address, kept| {
+                    self.notify(cluster, address, kept)
+                })
+            });
             let send = |address, sent: &mut Unanswered| self.send_and_close(cluster, address, sent);
             let unanswered = cluster.pinned_clients(self.keyspace, PAUSE, send);
             let mut waits = redis.join().ok().context("a client panicked")?;
@@ -172,6 +186,20 @@ impl WaitingClients {
         Ok(())
     }
 
+    fn notify(
+        &self,
+        cluster: &Target,
+        address: SocketAddr,
+        kept: &mut Option<Listeners>,
+    ) -> anyhow::Result<()> {
+        let members = cluster.addresses(self.keyspace);
+        let next = members[(cluster.index_of(self.keyspace, address) + 1) % members.len()];
+        let mut listeners = kept.take().map_or_else(|| Listeners::connect(address, next), Ok)?;
+        listeners.notify()?;
+        *kept = Some(listeners);
+        Ok(())
+    }
+
     fn find_lost(&self, cluster: &Target, sent: &Unanswered) -> anyhow::Result<BTreeMap<String, Instant>> {
         let members = net::redis(cluster.addresses(self.keyspace)[0])?.call("smembers unanswered")?;
         let mut found: BTreeSet<_> = members.split(' ').map(str::to_owned).collect();
@@ -192,6 +220,34 @@ impl WaitingClients {
         }
         let lost = sent.redis.iter().chain(&sent.memcached).filter(|(key, _)| !found.contains(*key));
         Ok(lost.map(|(key, at)| (key.clone(), *at)).collect())
+    }
+}
+
+impl Listeners {
+    fn connect(address: SocketAddr, other: SocketAddr) -> anyhow::Result<Listeners> {
+        let connect = |address| net::redis_over(net::connect_with(address, PATIENCE)?);
+        let mut producer = connect(other)?;
+        // The worker of a member that has died may still wait for its own list.
+        let name = format!("news-{}", producer.call("incr listeners")?);
+        let mut listeners =
+            Listeners { producer, subscriber: connect(address)?, worker: connect(address)?, name };
+        listeners.subscriber.call(&format!("subscribe {}", listeners.name))?;
+        listeners.block().map(|()| listeners)
+    }
+
+    fn block(&mut self) -> anyhow::Result<()> {
+        self.worker.send_lines(&[format!("brpop {} 0", self.name)])
+    }
+
+    fn notify(&mut self) -> anyhow::Result<()> {
+        let Listeners { producer, subscriber, worker, name } = self;
+        for (command, listener) in [("publish", subscriber), ("lpush", worker)] {
+            producer.call(&format!("{command} {name} hello"))?;
+            // Only the text is kept, so that the end of this wait does not count as giving up.
+            let heard = listener.read_text().map_err(|error| anyhow!("{command} is not heard: {error:#}"))?;
+            ensure!(heard.ends_with("hello"), "{command} is heard as {heard}");
+        }
+        self.block()
     }
 }
 
