@@ -1,13 +1,14 @@
 """Runs the Helm chart and the image on a real kubelet, through the steps of docs/operating/kubernetes.md, under load.
 
-Usage: chart.py PATH/TO/althing.deb PATH/TO/althing.oci.tar --released COMMIT, as root. After each step, every member must have every
+Usage: chart.py PATH/TO/althing.deb PATH/TO/althing.oci.tar, as root. After each step, every member must have every
 write that was acknowledged.
 """
 
 import argparse
-import os
+import json
 import re
 import shutil
+import socket
 import ssl
 import sys
 import time
@@ -18,63 +19,43 @@ from pathlib import Path
 import load
 import machine
 import node
-import upgrades
 from machine import check, eventually, expect_failure, run
-from release import Release
+from release import Release, restarts
 
 SECRETS = Path("/scratch/secrets")
 # Acknowledgements that each client must get after each step.
 PROGRESS = 20
 MEMORY_LIMIT_BYTES = 4 << 30
 # Without its hook, a pod is gone well within this time.
-HELD_SECONDS = 10
+HELD_SECONDS = 15
+# The period of the readiness probe, and its time-out.
+PROBE_SECONDS = 10
 
-VALUES = {
-    "oneMemberPerNode": False,
-    "minReadySeconds": 5,
-    "stopWaitSeconds": 600,
-    "tls": {"client": {"secretName": "althing-tls"}, "peer": {"secretName": "althing-tls"}},
-    "encryption": {"secretName": "althing-encryption"},
-    "ports": {"redis": {"port": 6379, "tls": True}},
-    "service": {"type": "NodePort"},
-    "networkPolicy": {"enabled": True},
-    "serviceMonitor": {"enabled": True},
-    # All pods share a machine that may be small and busy.
-    "resources": {"requests": {"cpu": "100m"}},
-    "flags": {"election-timeout": 3000},
-}
+# A value that is easy to find in a file.
+MARKER = "marker-7f3a9c51e8d2"
+# The port of the keyspace `my_events` in `secure.yaml`.
+EVENTS_PORT = 2479
+
+# All pods share a machine that may be small and busy.
+REQUESTS = {"cpu": "100m", "memory": "256Mi"}
+ONE_NODE = {"oneMemberPerNode": False, "resources": {"requests": REQUESTS}}
+VALUES = {**ONE_NODE, "stopWaitSeconds": 600, "service": {"type": "NodePort"}, "serviceMonitor": {"enabled": True}}
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("deb", type=Path)
     parser.add_argument("image", type=Path)
-    parser.add_argument("--released", required=True, metavar="COMMIT", help="the commit of the last release's chart")
     flags = parser.parse_args()
     if not machine.is_inside():
-        node.install_programs()
-        # The first process must reap the containers' orphans, as a shell does while it waits.
-        return machine.run_again_inside(["bash", "-c", "sleep infinity & wait"], [flags.deb.resolve().parent, flags.image.resolve().parent])
-    os.environ["PATH"] = ":".join([*map(str, node.PROGRAMS), os.environ["PATH"]])
-    os.environ["KUBECONFIG"] = str(node.KUBECONFIG)
-    try:
-        run("dpkg", "--install", flags.deb)
+        return node.run_again_inside([flags.deb, flags.image])
+    run("dpkg", "--install", flags.deb)
+    with node.control_plane():
         node.start(flags.image)
         check_default_command()
-        upgrades.check_new_installations()
-        upgrades.check_latest_installation(released_chart(flags.released))
-        upgrades.check_unsized_installation(released_chart(upgrades.UNSIZED_RELEASE))
+        check_five_members()
         Scenario().run()
-    except (machine.Failed, OSError):
-        print(node.logs(), file=sys.stderr)
-        raise
     return 0
-
-
-def released_chart(commit: str) -> Path:
-    run("git", "-c", "safe.directory=*", "archive", f"--prefix={commit}/", "--output=/scratch/released.tar", commit, "ops/helm", cwd=machine.CHECKOUT)
-    run("tar", "-xf", "released.tar", cwd=Path("/scratch"))
-    return Path("/scratch", commit, "ops/helm/althing")
 
 
 def check_default_command() -> None:
@@ -84,37 +65,58 @@ def check_default_command() -> None:
     run("kubectl", "run", "plain", f"--image={image}", "--image-pull-policy=Never", f"--overrides={overrides}")
     eventually(lambda: check(node.is_ready(node.get("/api/v1/namespaces/default/pods/plain")), "the pod does not run"), seconds=120)
     eventually(lambda: run("kubectl", "exec", "plain", "--", "althing", "put", "greeting", "hello"))
+    address = node.get("/api/v1/namespaces/default/pods/plain")["status"]["podIP"]
+    check("hello" in run("althing", "get", "greeting", f"--endpoints={address}:2379"), "the pod does not serve other hosts")
     run("kubectl", "delete", "pod", "plain")
     print("containerd loads the image, and its default command serves")
 
 
+def check_five_members() -> None:
+    """The sixth member is a learner of group 0."""
+    release = Release("five", {**ONE_NODE, "stopWaitSeconds": 0}, "five.yaml")
+    release.helm("install")
+    release.wait_until_ready(5)
+    eventually(lambda: run("althing", "put", "greeting", MARKER, f"--endpoints={release.host()}:2379"))
+    # This also shows that the search can find what the encrypted volumes must not hold.
+    check(release.volumes_hold(MARKER), "the data is not on the volumes")
+    release.althing("keyspace", "create", "events", "--replicas=3")
+    release.grow()
+    eventually(lambda: release.check_zones(2 * ["east", "west", "north"]))
+    run("helm", "uninstall", "althing", "--namespace", release.namespace)
+    print("five members without TLS take a sixth; all are in the zones that the values name")
+
+
 class Scenario:
     def __init__(self) -> None:
-        self.release = Release("live", VALUES)
+        self.release = Release("live", VALUES, "secure.yaml")
         self.create_secrets()
         self.tls = ssl.create_default_context(cafile=SECRETS / "ca.crt")
+        self.tls.load_cert_chain(SECRETS / "tls.crt", SECRETS / "tls.key")
         self.writers: list[load.Writer] = []
 
     def run(self) -> None:
         self.install()
         self.check_memory_limit()
-        self.check_node_port()
+        self.check_ports()
         self.check_service_monitor()
         self.check_network_policy()
-        self.delete_pod()
+        self.evict()
+        self.kill_all()
         self.write_certificate()
         self.lose_volume()
         self.replace_member()
         self.grow()
         self.check_certificate_is_renewed()
         self.roll_out()
+        self.shrink()
         self.check_loss_is_noticed()
 
     def create_secrets(self) -> None:
         SECRETS.mkdir()
         self.write_certificate()
-        run("openssl", "rand", "-base64", "-out", SECRETS / "key", "32")
-        self.write_secret("althing-encryption", ["key"])
+        for name in ("althing-encryption", "althing-gossip"):
+            run("openssl", "rand", "-base64", "-out", SECRETS / "key", "32")
+            self.write_secret(name, ["key"])
 
     def write_certificate(self) -> None:
         machine.make_certificate(SECRETS, f"DNS:{self.release.host()},DNS:{self.release.host('*')},IP:{node.ADDRESS}")
@@ -136,8 +138,12 @@ class Scenario:
         self.release.helm("install")
         self.release.wait_until_ready(3)
         self.check_no_restarts()
+        eventually(lambda: self.release.check_zones(3 * [node.ZONE]))
+        self.release.althing("keyspace", "create", "my_events")
+        eventually(lambda: client(self.release.host(), EVENTS_PORT, "put", "greeting", MARKER))
         self.writers = [load.Writer(kind, self.release.host(), self.tls) for kind in (load.Etcd, load.Redis)]
-        self.verify("three restricted pods with TLS and encryption start without a restart")
+        self.verify("three restricted pods with TLS and encryption start without a restart, and learn their zone")
+        check(not any(map(self.release.volumes_hold, (MARKER, load.NAME))), "a volume holds data in plain text")
 
     def check_memory_limit(self) -> None:
         metrics = fetch(f"http://{self.release.host('althing-0')}:2381/metrics")
@@ -145,10 +151,16 @@ class Scenario:
         check(MEMORY_LIMIT_BYTES / 2 < budget < MEMORY_LIMIT_BYTES, f"the budget of {budget} bytes does not follow the container's limit")
         print(f"a member allows its keyspaces {budget / (1 << 30):.1f} GiB of the container's {MEMORY_LIMIT_BYTES >> 30}")
 
-    def check_node_port(self) -> None:
-        port = self.release.get("services/althing")["spec"]["ports"][0]["nodePort"]
-        run("althing", "put", "outside", "hello", f"--endpoints=https://{node.ADDRESS}:{port}", f"--cacert={SECRETS}/ca.crt")
-        print("the Service's node port takes a write")
+    def check_ports(self) -> None:
+        for part in self.release.get("endpointslices", "apis/discovery.k8s.io/v1")["items"]:
+            for port in (port["port"] for port in part["ports"] if port["protocol"] == "TCP"):
+                socket.create_connection((part["endpoints"][0]["addresses"][0], port)).close()
+        client(node.ADDRESS, self.release.get("services/althing")["spec"]["ports"][0]["nodePort"], "put", "outside", "hello")
+        expect_failure(self.read_without_certificate, "certificate")
+        print("every port of the Services has a listener, the node port takes a write, and a client needs a certificate")
+
+    def read_without_certificate(self) -> None:
+        run("althing", "get", "outside", f"--endpoints=https://{self.release.host()}:2379", f"--cacert={SECRETS}/ca.crt")
 
     def check_service_monitor(self) -> None:
         """Finds the targets as the Prometheus Operator would."""
@@ -175,15 +187,45 @@ class Scenario:
         members, clients, monitoring = rules()
         service = self.release.get("services/althing")["spec"]
         check(members == {"from": [{"podSelector": {"matchLabels": service["selector"]}}]}, f"the members' rule is {members}")
-        check((ports(clients), ports(monitoring)) == (ports(service), {(2381, "TCP")}), f"the rules are {clients} and {monitoring}")
+        # Agents gossip with each member, and not through the Service.
+        gossip = {(8301, "TCP"), (8301, "UDP")}
+        check((ports(clients), ports(monitoring)) == (ports(service) | gossip, {(2381, "TCP")}), f"the rules are {clients} and {monitoring}")
         self.release.helm("upgrade", "--set-json=networkPolicy.clients=[],networkPolicy.monitoring=[]")
         check(rules() == [members], f"empty lists give the rules {rules()}")
         print("the NetworkPolicy opens the Service's ports to clients, the peer port only to members, and nothing for an empty list")
 
-    def delete_pod(self) -> None:
-        self.release.kubectl("delete", "pod", self.leader())
+    def evict(self) -> None:
+        def request(pod: str) -> None:
+            eviction = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}})
+            run("kubectl", "create", f"--raw=/api/v1/namespaces/{self.release.namespace}/pods/{pod}/eviction", "--filename=-", stdin=eviction)
+
+        leader = self.leader()
+        eventually(lambda: request(leader))
+        expect_failure(lambda: request(min(self.release.pods().keys() - {leader})), "disruption budget")
         self.release.wait_until_ready(3)
-        self.verify("the leader's pod is deleted, and returns at a new address")
+        self.verify("the leader's pod is evicted and returns at a new address, while the budget refuses a second eviction")
+
+    def kill_all(self) -> None:
+        release = self.release
+        first, *others = release.pods()
+
+        def check_restarted(name: str) -> None:
+            pod = release.pods()[name]
+            check(restarts(pod) and pod["status"]["containerStatuses"][0]["started"], f"{name} has not passed its startup probe again")
+
+        # The kubelet would restart them at once, so they stay frozen while the first returns alone.
+        for pod in others:
+            release.signal(pod, "SIGSTOP")
+        release.signal(first, "SIGKILL")
+        eventually(lambda: check_restarted(first))
+        time.sleep(PROBE_SECONDS)
+        check(first not in release.serving(), "a member without a quorum is ready")
+        for pod in others:
+            release.signal(pod, "SIGKILL")
+        for pod in others:
+            eventually(partial(check_restarted, pod))
+        release.wait_until_ready(3)
+        self.verify("all are killed, and one alone is live but not ready")
 
     def leader(self) -> str:
         for pod in self.release.pods():
@@ -193,12 +235,10 @@ class Scenario:
 
     def lose_volume(self) -> None:
         release, pod = self.release, "althing-1"
-        volume = release.get(f"persistentvolumeclaims/data-{pod}")["spec"]["volumeName"]
-        container = release.pods()[pod]["status"]["containerStatuses"][0]["containerID"].removeprefix("containerd://")
         # Frozen first, so that it writes nothing between the loss and its end.
-        run("ctr", "--namespace=k8s.io", "tasks", "kill", "--signal=SIGSTOP", container)
-        shutil.rmtree(node.VOLUMES / volume / "data")
-        run("ctr", "--namespace=k8s.io", "tasks", "kill", "--signal=SIGKILL", container)
+        release.signal(pod, "SIGSTOP")
+        shutil.rmtree(release.volume(pod) / "data")
+        release.signal(pod, "SIGKILL")
         advice = "althing members replace"
         eventually(lambda: check(advice in str(release.pods()[pod]["status"]), "the pod's status does not say what to do"))
         check(pod not in release.serving(), "a member that has lost its data is ready")
@@ -218,36 +258,32 @@ class Scenario:
         release.kubectl("delete", f"pvc/data-{pod}", f"pod/{pod}")
         # The new pod must survive that it starts before its member is added.
         eventually(lambda: check(pod in release.pods() and restarts(release.pods()[pod]), "the new pod has not tried to join"), seconds=120)
-        self.add_member(pod)
+        release.change_members("add", pod, f"--peer-urls=https://{release.host(pod)}:2380")
         release.wait_until_ready(3)
         self.wait_for_voters(3)
         self.verify("the member is replaced, and the second pod then restarts")
-
-    def add_member(self, pod: str) -> None:
-        # The cluster refuses a change for some seconds after a member has connected.
-        eventually(lambda: self.release.althing("members", "add", pod, f"--peer-urls=https://{self.release.host(pod)}:2380"), pause=3)
 
     def wait_for_voters(self, count: int) -> None:
         eventually(lambda: check(self.release.althing("members").count(" voter ") == count, f"there are not {count} voters"), pause=3)
 
     def grow(self) -> None:
-        before = self.incarnations()
         for count in (4, 5):
-            self.add_member(f"althing-{count - 1}")
-            self.release.values["replicas"] = count
-            self.release.helm("upgrade")
-            self.release.wait_until_ready(count)
+            self.release.grow()
             self.wait_for_voters(count)
-        check(before <= self.incarnations(), "growing has restarted a member")
         self.verify("the cluster grows to five, and no member restarts")
 
-    def incarnations(self) -> set[tuple[str, int]]:
-        """Each pod's uid, and how often its container has restarted."""
-        return {(pod["metadata"]["uid"], restarts(pod)) for pod in self.release.pods().values()}
+    def shrink(self) -> None:
+        self.release.change_members("drain", "althing-4")
+        self.release.change_members("remove", "althing-4")
+        self.release.scale(4)
+        self.release.kubectl("delete", "pvc/data-althing-4")
+        self.verify("the cluster shrinks to four")
 
     def roll_out(self) -> None:
+        expect_failure(lambda: self.release.helm("upgrade", "--set=tls.peer.secretName="), "the peer URLs would change")
         before = set(self.release.uids().values())
-        self.release.values["resources"] = {"requests": {"cpu": "100m"}, "limits": {"memory": "2Gi"}}
+        self.release.values["resources"] = {"requests": REQUESTS, "limits": {"memory": "2Gi"}}
+        self.release.values |= {"flags": {"snapshot-count": 5000}, "tls": {"client": {"requireCertificates": False}}}
         self.release.helm("upgrade")
         counts = set()
 
@@ -262,7 +298,8 @@ class Scenario:
         events = self.release.get("events?fieldSelector=reason=FailedPreStopHook")["items"]
         failed_hooks = [event for event in events if event["involvedObject"]["uid"] in before]
         check(not failed_hooks, f"`members can-stop` has failed: {failed_hooks}")
-        self.verify("a new memory limit replaces the pods one at a time")
+        self.read_without_certificate()
+        self.verify("new flags and a new memory limit replace the pods one at a time")
 
     def check_loss_is_noticed(self) -> None:
         self.release.althing("del", f"{load.PREFIX}{min(self.writers[0].acknowledged)}")
@@ -283,6 +320,7 @@ class Scenario:
             acknowledged = set(writer.acknowledged)
             for pod in self.release.serving():
                 writer.check_found(acknowledged, eventually(partial(writer.read, self.release.host(pod))), pod)
+        check(MARKER in eventually(lambda: client(self.release.host(), EVENTS_PORT, "get", "greeting")), f"{step}: my_events has lost its key")
         print(f"{step}; no acknowledged write is lost ({'; '.join(writer.report() for writer in self.writers)})")
 
 
@@ -300,8 +338,8 @@ def define_service_monitors() -> None:
     eventually(lambda: node.get("/apis/monitoring.coreos.com/v1/servicemonitors"))
 
 
-def restarts(pod: node.Json) -> int:
-    return sum(container["restartCount"] for container in pod["status"].get("containerStatuses", []))
+def client(host: str, port: int, *words: str) -> str:
+    return run("althing", *words, f"--endpoints=https://{host}:{port}", "--cacert=ca.crt", "--cert=tls.crt", "--key=tls.key", cwd=SECRETS)
 
 
 def fetch(url: str) -> str:

@@ -3,12 +3,15 @@
 import hashlib
 import io
 import json
+import os
 import shutil
 import ssl
 import subprocess
+import sys
 import tarfile
 import urllib.request
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -19,13 +22,15 @@ from machine import check, eventually, run
 Json = Any
 
 TOOLS = machine.CHECKOUT / "target/tools"
-# The suite `helm` uses the same two environments. The server's package brings the kubelet and kube-proxy.
+# The suite `kubernetes` shares the first environment. The server's package brings the kubelet and kube-proxy.
 CONDA = {"kubernetes-1.34": ["kubernetes-server=1.34", "kubernetes-client=1.34"], "helm-3": ["kubernetes-helm=3"]}
 DEBIAN = ["containerd", "runc", "containernetworking-plugins"]
 RUNTIME = TOOLS / "container-runtime"
 PROGRAMS = [*(TOOLS / name / "bin" for name in CONDA), RUNTIME / "usr/bin", RUNTIME / "usr/sbin"]
 
 NAME = "machine"
+ZONE_LABEL = "topology.kubernetes.io/zone"
+ZONE = "zone-a"
 ADDRESS = "10.244.0.1"
 POD_NETWORK = "10.244.0.0/24"
 SERVICE_NETWORK = "10.96.0.0/24"
@@ -36,7 +41,7 @@ KUBECONFIG = DIR / "kubeconfig"
 CONTAINERD = "/run/containerd/containerd.sock"
 PAUSE_IMAGE = "registry.test/pause:1"
 VOLUMES = Path("/scratch/volumes")
-VOLUME_COUNT = 10
+VOLUME_COUNT = 16
 CONTROLLERS = "statefulset,endpointslice,disruption,serviceaccount,garbagecollector,persistentvolume-binder,pvc-protection"
 KERNEL_SETTINGS = ["vm/overcommit_memory", "vm/panic_on_oom", "kernel/panic", "kernel/panic_on_oops", "kernel/keys/root_maxkeys", "kernel/keys/root_maxbytes"]
 
@@ -72,20 +77,39 @@ def install_programs() -> None:
         (RUNTIME / "installed").touch()
 
 
-def start(image: Path) -> None:
-    """Starts everything, and loads `image`. The processes end with the machine."""
+def run_again_inside(files: list[Path]) -> int:
+    """Runs this script on a machine that has the programs, and `files`."""
+    install_programs()
+    # The first process must reap the containers' orphans, as a shell does while it waits.
+    return machine.run_again_inside(["bash", "-c", "sleep infinity & wait"], [file.resolve().parent for file in files])
+
+
+@contextmanager
+def control_plane() -> Iterator[None]:
+    """Starts Kubernetes with volumes, but without a node. A failure prints the logs. The processes end with the machine."""
+    os.environ["PATH"] = ":".join([*map(str, PROGRAMS), os.environ["PATH"]])
+    os.environ["KUBECONFIG"] = str(KUBECONFIG)
     (DIR / "cni").mkdir(parents=True)
     machine.make_certificate(DIR, f"IP:{ADDRESS}")
     # Without an address of its own, a bridge changes it as its ports come and go.
     run("ip", "link", "add", "pods", "address", "02:00:00:00:00:01", "up", "type", "bridge")
     run("ip", "address", "add", f"{ADDRESS}/24", "dev", "pods")
     run("ip", "route", "add", SERVICE_NETWORK, "dev", "pods")
+    try:
+        start_control_plane()
+        create({"apiVersion": "v1", "kind": "List", "items": [local_volume(index) for index in range(VOLUME_COUNT)]})
+        yield
+    except (machine.Failed, OSError):
+        print(logs(), file=sys.stderr)
+        raise
+
+
+def start(image: Path) -> None:
+    """Makes the machine a node of the control plane, and loads `image`."""
     start_runtime(image)
-    start_control_plane()
     start_kubelet()
     cluster_dns.serve(ADDRESS, get)
     Path("/etc/resolv.conf").write_text(f"nameserver {ADDRESS}\n")
-    create({"apiVersion": "v1", "kind": "List", "items": [local_volume(index) for index in range(VOLUME_COUNT)]})
     eventually(lambda: check(is_ready(get(f"/api/v1/nodes/{NAME}")), "the node is not ready"))
 
 
@@ -124,7 +148,7 @@ def archive_of(files: Mapping[str, bytes]) -> bytes:
 
 
 def start_control_plane() -> None:
-    """Kubernetes keeps its own objects in the installed package's Althing."""
+    """Kubernetes keeps its own objects in the Althing under test."""
     spawn("althing", {"data-dir": DIR / "store"}, "serve")
     (DIR / "tokens.csv").write_text(f"{TOKEN},admin,admin,system:masters\n")
     kubeconfig = {
@@ -146,6 +170,8 @@ def start_control_plane() -> None:
         "service-account-signing-key-file": DIR / "tls.key",
         # No controller of nodes runs, which would remove that taint.
         "disable-admission-plugins": "TaintNodesByCondition",
+        # Gives a pod the zone of its node. On by default from Kubernetes 1.35.
+        "feature-gates": "PodTopologyLabelsAdmission=true",
     }
     spawn("kube-apiserver", server)
     eventually(lambda: get("/api/v1/namespaces/default/services/kubernetes"))
@@ -177,7 +203,7 @@ def start_kubelet() -> None:
         "imageGCHighThresholdPercent": 100,
     }
     flags = {"config": write("kubelet.json", kubelet), "root-dir": "/scratch/kubelet", "node-ip": ADDRESS}
-    spawn("kubelet", {**flags, "kubeconfig": KUBECONFIG})
+    spawn("kubelet", {**flags, "node-labels": f"{ZONE_LABEL}={ZONE}", "kubeconfig": KUBECONFIG})
     # A limit or time-out of 0 leaves the kernel's setting as it is.
     conntrack = {f"conntrack-{name}": 0 for name in ("max-per-core", "tcp-timeout-established", "tcp-timeout-close-wait")}
     proxy = {"proxy-mode": "nftables", "cluster-cidr": POD_NETWORK, "oom-score-adj": 0}
@@ -187,12 +213,12 @@ def start_kubelet() -> None:
 def local_volume(index: int) -> Json:
     path = VOLUMES / f"volume-{index}"
     path.mkdir(parents=True)
-    here = {"key": "kubernetes.io/hostname", "operator": "In", "values": [NAME]}
+    any_node = {"key": "kubernetes.io/hostname", "operator": "Exists"}
     spec = {
         "capacity": {"storage": "100Gi"},
         "accessModes": ["ReadWriteOnce"],
         "local": {"path": str(path)},
-        "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [here]}]}},
+        "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [any_node]}]}},
     }
     return {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": path.name}, "spec": spec}
 

@@ -5,10 +5,12 @@ from pathlib import Path
 
 from machine import check, eventually, expect_failure, run
 from node import Json
-from release import CHART, Release
+from release import Release
 
 UNSCHEDULED = {"nodeSelector": {"no": "node"}}
 NO_VOLUMES = {"storage": {"className": "none"}}
+# Declines the one default that has changed the pods since those releases. Reused values lack it anyway.
+NO_DELAY = "--set=shutdownDelaySeconds=0"
 # Release 0.4.0, the last whose chart had volumes of a fixed size and no memory limit.
 UNSIZED_RELEASE = "4697c4e0"
 
@@ -42,9 +44,10 @@ def upgrade_unchanged(name: str, released_chart: Path, warnings: list[str]) -> R
     release.helm("install", chart=released_chart)
     installed = release.stateful_set()["spec"]
     release.values["image"]["tag"] = installed["template"]["spec"]["containers"][0]["image"].rsplit(":", 1)[1]
-    earlier, now = (stateful_set_in(release.helm("template", chart=chart))["spec"] for chart in (released_chart, CHART))
+    earlier = stateful_set_in(release.helm("template", chart=released_chart))["spec"]
+    now = stateful_set_in(release.helm("template", NO_DELAY))["spec"]
     check(earlier == now, f"`helm template` has changed the StatefulSet from {earlier} to {now}")
-    for flags in (["--reuse-values"], []):
+    for flags in (["--reuse-values"], [NO_DELAY]):
         notes = release.helm("upgrade", *flags)
         check(release.stateful_set()["spec"] == installed, f"an upgrade with {flags} has changed the StatefulSet")
         check(all(warning in notes for warning in warnings), f"the notes do not warn:\n{notes}")
@@ -54,7 +57,7 @@ def upgrade_unchanged(name: str, released_chart: Path, warnings: list[str]) -> R
 
 def check_latest_installation(released_chart: Path) -> None:
     upgrade_unchanged("latest", released_chart, [])
-    print("an upgrade from the released chart leaves the StatefulSet as it is, also with --reuse-values or `helm template`")
+    print("an upgrade from the released chart leaves the StatefulSet as it is, with --reuse-values or without the shutdown delay")
 
 
 def check_unsized_installation(released_chart: Path) -> None:

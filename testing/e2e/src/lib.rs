@@ -22,7 +22,6 @@ pub mod gateway;
 pub mod generated;
 pub mod gossip;
 pub mod health;
-pub mod helm;
 pub mod hung_sync;
 pub mod import;
 pub mod keyspaces;

@@ -49,8 +49,6 @@ enum Suite {
     ClientFaults(e2e::client_faults::ClientFaultsOptions),
     /// Kubernetes' API server, controllers and scheduler, which keep everything they know in etcd, on Althing.
     Kubernetes(e2e::kubernetes::KubernetesOptions),
-    /// The Helm chart on a Kubernetes control plane, with real members that run as its pods say.
-    Helm(e2e::helm::HelmOptions),
     /// Keyspaces are created, restarted and deleted, and share their users.
     Keyspaces(e2e::keyspaces::KeyspacesOptions),
     /// Backups without a quorum and on a schedule, a killed restore, the repair of shards, and a restore from S3.
@@ -166,7 +164,6 @@ fn main() -> anyhow::Result<()> {
         Suite::Clients(options) => e2e::clients::run(&althing, &options),
         Suite::ClientFaults(options) => e2e::client_faults::run(&althing, &options),
         Suite::Kubernetes(options) => e2e::kubernetes::run(&althing, &options),
-        Suite::Helm(options) => e2e::helm::run(&althing, &options),
         Suite::Keyspaces(options) => e2e::keyspaces::run(&althing, &options),
         Suite::Backup(options) => e2e::backup::run(&althing, &options),
         Suite::Placement(options) => e2e::placement::run(&althing, &options),

@@ -178,7 +178,7 @@ fn etcd() -> Vec<Vec<Row>> { vec![
 
 #[rustfmt::skip]
 fn redis() -> Vec<Vec<Row>> { vec![
-    guarding("redis-machine redis-store redis-port", [
+    guarding("redis-machine redis-store redis-port testing/e2e/clients/resp.py", [
         gate("redis/smoke", 20 * S).runs("$e2e redis"),
         gate("redis/reshard", 30 * S).runs("$e2e redis reshard"),
         gate("redis/endings", 40 * S).runs("$e2e redis endings discovery"),
@@ -216,7 +216,7 @@ fn redis() -> Vec<Vec<Row>> { vec![
 
 #[rustfmt::skip]
 fn services() -> Vec<Vec<Row>> { vec![
-    guarding("zookeeper-machine zookeeper-store zookeeper-port", [
+    guarding("zookeeper-machine zookeeper-store zookeeper-port testing/e2e/clients/jute.py", [
         gate("zookeeper/smoke", 10 * S).runs("$e2e zookeeper"),
         full("zookeeper/features", 8 * MIN).runs("$e2e zookeeper features settings kazoo").needs(&[Package("zookeeper")]),
         full("zookeeper/generated", MIN).runs("$e2e zookeeper differential").needs(&[Package("zookeeper")]),
@@ -427,10 +427,10 @@ fn shipped() -> Vec<Vec<Row>> { vec![
         full("deploy", 2 * MIN).runs("python3 -B testing/e2e/packages/deploy.py $althing")
             .needs(&[Root, IP, Package("python3"), Package("systemd"), Package("openssh-server"), Package("sudo")]).guards("init ops/systemd"),
         full("kubelet", 20 * MIN).calls(package::checks::kubelet).on(Dist)
-            .needs(&[Root, Micromamba, IP, OPENSSL, Package("python3"), Package("nftables")]).guards("ops/helm"),
+            .needs(&[Root, Micromamba, IP, OPENSSL, Package("python3"), Package("nftables")]).guards("ops/helm *Containerfile testing/e2e/helm"),
     ]),
-    guarding("ops/helm *Containerfile .dockerignore", [
-        full("helm", 15 * MIN).runs("$e2e helm").needs(&[Root, Micromamba]),
+    guarding("ops/helm *Containerfile .dockerignore testing/e2e/helm testing/e2e/packages", [
+        full("helm", MIN).calls(package::checks::helm).on(Development).needs(&[Root, Micromamba, IP, OPENSSL, Package("python3")]),
     ]),
 ] }
 

@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::Context;
 
 use super::{LinuxPackages, Packages, image, notices};
-use crate::builds::{DIST, E2E};
+use crate::builds::{ALTHING, DIST, E2E};
 use crate::command::run;
 use crate::{needs, released};
 
@@ -54,13 +54,21 @@ pub fn systemd() -> anyhow::Result<()> {
     run(script("unit.py").arg(linux_packages()?.deb))
 }
 
+/// Checks what the Helm chart renders, how its pods are scheduled, and upgrades from released charts.
+///
+/// # Errors
+/// A check fails.
+pub fn helm() -> anyhow::Result<()> {
+    run(script("render.py").arg(ALTHING.path()).args(["--released", released::LATEST]))
+}
+
 /// Runs the Helm chart and the image on a real kubelet.
 ///
 /// # Errors
 /// A check fails.
 pub fn kubelet() -> anyhow::Result<()> {
     let packages = linux_packages()?;
-    run(script("chart.py").args([packages.deb, packages.image]).args(["--released", released::LATEST]))
+    run(script("chart.py").args([packages.deb, packages.image]))
 }
 
 fn linux_packages() -> anyhow::Result<LinuxPackages> {

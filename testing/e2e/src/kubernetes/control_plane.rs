@@ -17,17 +17,6 @@ const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// What whoever may do anything shows.
 const TOKEN: &str = "everything";
 
-/// Flags beyond the usual ones, as names and values.
-#[derive(Default)]
-pub struct ExtraFlags {
-    /// For the API server.
-    pub server: Vec<(&'static str, String)>,
-    /// For the controller manager.
-    pub controllers: Vec<(&'static str, String)>,
-    /// For the scheduler.
-    pub scheduler: Vec<(&'static str, String)>,
-}
-
 /// An API server on a cluster, controllers and a scheduler. Dropping it kills them.
 pub struct ControlPlane {
     kubectl: PathBuf,
@@ -43,7 +32,7 @@ impl ControlPlane {
     pub fn start(
         binaries: &Path,
         cluster: &Cluster,
-        extra: ExtraFlags,
+        server_flags: Vec<(&str, String)>,
         authority: &Authority,
     ) -> anyhow::Result<ControlPlane> {
         let directory = tempfile::Builder::new().prefix("althing-e2e-kubernetes-").tempdir()?;
@@ -76,7 +65,7 @@ impl ControlPlane {
             ("service-account-key-file", certificate),
             ("service-account-signing-key-file", key.clone()),
         ];
-        server.extend(extra.server);
+        server.extend(server_flags);
         plane.spawn(binaries, "kube-apiserver", &server)?;
         // The controller manager exits if the API server is not healthy within ten seconds.
         plane.wait_until_ready()?;
@@ -88,14 +77,10 @@ impl ControlPlane {
             ("secure-port", ports[0].1.to_string()),
             ("cert-dir", certificates.clone()),
         ];
-        plane.spawn(
-            binaries,
-            "kube-controller-manager",
-            &[&controllers[..], &limits, &extra.controllers].concat(),
-        )?;
+        plane.spawn(binaries, "kube-controller-manager", &[&controllers[..], &limits].concat())?;
         let scheduler =
             [("kubeconfig", kubeconfig), ("secure-port", ports[1].0.to_string()), ("cert-dir", certificates)];
-        plane.spawn(binaries, "kube-scheduler", &[&scheduler[..], &limits, &extra.scheduler].concat())?;
+        plane.spawn(binaries, "kube-scheduler", &[&scheduler[..], &limits].concat())?;
         Ok(plane)
     }
 
@@ -104,12 +89,11 @@ impl ControlPlane {
     /// # Errors
     /// It fails; why is in the message.
     pub fn kubectl(&self, arguments: &[&str]) -> anyhow::Result<String> {
-        tools::run(Command::new(&self.kubectl).env("KUBECONFIG", self.kubeconfig()).args(arguments))
-    }
-
-    /// The file that tells a client how to reach the API server.
-    pub fn kubeconfig(&self) -> PathBuf {
-        self.directory.path().join("kubeconfig")
+        tools::run(
+            Command::new(&self.kubectl)
+                .env("KUBECONFIG", self.directory.path().join("kubeconfig"))
+                .args(arguments),
+        )
     }
 
     fn spawn(&mut self, binaries: &Path, program: &str, flags: &[(&str, String)]) -> anyhow::Result<()> {

@@ -6,7 +6,7 @@
 //!    kube-controller-manager  kube-scheduler       pods are given to a node that exists on paper
 //! ```
 
-pub(crate) mod control_plane;
+mod control_plane;
 
 use std::path::Path;
 use std::process::Command;
@@ -20,7 +20,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tls::testing::{Authority, Wish};
 
-use control_plane::{ControlPlane, ExtraFlags};
+use control_plane::ControlPlane;
 
 /// Pods of `shop.yaml`, and how many there are later.
 const PODS: usize = 100;
@@ -59,12 +59,12 @@ pub fn run(althing: &Althing, options: &KubernetesOptions) -> anyhow::Result<()>
     let (etcdctl, endpoints) = (tools::etcd()?.join("etcdctl"), cluster.endpoints());
     let keys_at =
         |endpoints: &str| client(&etcdctl, endpoints, &["get", "/registry/", "--prefix", "--keys-only"]);
-    let mut extra = ExtraFlags::default();
+    let mut server_flags = Vec::new();
     if options.events_keyspace {
         client(&althing.binary, &endpoints, &["keyspace", "create", "events", "--consensus", "zab"])?;
-        extra.server.push(("etcd-servers-overrides", format!("/events#{}", event_servers.join(";"))));
+        server_flags.push(("etcd-servers-overrides", format!("/events#{}", event_servers.join(";"))));
     }
-    let plane = ControlPlane::start(&binaries, &cluster, extra, &authority)?;
+    let plane = ControlPlane::start(&binaries, &cluster, server_flags, &authority)?;
     let version = plane.kubectl(&["version", "--output=json"])?;
     let version: Value = serde_json::from_str(&version)?;
     println!("Kubernetes {} is ready", version["serverVersion"]["gitVersion"].as_str().unwrap_or_default());
