@@ -30,7 +30,7 @@ pub struct ClientFaultsOptions {
     /// timeouts; may be repeated
     #[arg(long, value_name = "NAME")]
     trouble: Vec<String>,
-    /// Save the results, and write them into docs/reference/clients-under-faults.md
+    /// Save the results, and write them into docs/reference/clients-under-faults.md. A part of the table replaces only its own cells
     #[arg(long)]
     save: bool,
 }

@@ -198,10 +198,20 @@ def pymemcache(addresses: list[tuple[str, int]], key: str, **settings: float) ->
             else:
                 say(f"counted {name} {value}")
 
-        repeat(increment, 0.03)
+        repeat(increment, 0.06)
 
-    for number in range(COUNTERS):
-        count(f"{key}-{number}")
+    def failover_order(name: str) -> tuple[str, ...]:
+        hasher = HashClient(addresses).hasher
+        order = []
+        while server := hasher.get_node(name):
+            order.append(server)
+            hasher.remove_node(server)
+        return tuple(order)
+
+    # A client runs out of servers if they fail in its key's order. With a counter for each order, no system escapes that by its addresses.
+    names = (f"{key}-{number}" for number in range(100))
+    for name in {failover_order(it): it for it in names}.values():
+        count(name)
 
 
 def kazoo(addresses: list[tuple[str, int]], key: str) -> None:

@@ -7,6 +7,7 @@ It runs as root in network and PID namespaces of its own, so every process that 
 import argparse
 import datetime
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -14,7 +15,9 @@ import tempfile
 import threading
 import time
 import traceback
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
@@ -23,11 +26,12 @@ import page
 import verdicts
 from rows import Row, all_rows
 from starter import wait_until
-from systems import SYSTEMS, Althing, System, compile_slow_disk
+from systems import SYSTEMS, Althing, System, compile_slow_disk, timestamp
 from troubles import COLUMNS
 
 # How long applications get to resume once the system is healthy again.
 RESUME_SECONDS = 20
+LOGS = page.ROOT / "target/client-faults"
 
 
 class Application:
@@ -39,64 +43,80 @@ class Application:
         with (system.directory / "applications.log").open("a") as log:
             command = [*row.command(system), key]
             self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True, process_group=0)
-        threading.Thread(target=self.record, daemon=True).start()
+        threading.Thread(target=self.record, args=[system.directory / f"{key}.log"], daemon=True).start()
 
-    def record(self) -> None:
-        for line in self.process.stdout or ():
-            self.events.append((time.monotonic(), line.split()))
+    def record(self, path: Path) -> None:
+        with path.open("w") as log:
+            print(self.row.client, file=log)
+            for line in self.process.stdout or ():
+                self.events.append((time.monotonic(), line.split()))
+                log.write(f"{timestamp()} {line}")
 
     def works_since(self, since: float) -> bool:
         assert self.process.poll() is None, f"the application on {self.row.client} has ended"
         return books.works_since(self.events, since)
 
-    def stop(self) -> None:
-        os.killpg(self.process.pid, signal.SIGKILL)
+    def close(self) -> None:
+        with suppress(ProcessLookupError):
+            os.killpg(self.process.pid, signal.SIGKILL)
         self.process.wait()
 
 
 def run_column(system: System, rows: list[Row], trouble: str) -> list[books.Cell]:
     """New applications run side by side, so that one that is stuck spoils only its own cell."""
-    applications = [Application(row, system, f"{trouble}{number}") for number, row in enumerate(rows)]
-    for application in applications:
-        wait_until(partial(application.works_since, 0), what=f"{application.row.client} works on {system.name}")
-    column = COLUMNS[trouble]
-    if column.preparation:
-        column.preparation(system)
-    time.sleep(3)
-    start = time.monotonic()
-    column.trouble(system)
-    healed = time.monotonic()
-    for _ in range(RESUME_SECONDS):
-        time.sleep(1)
-        if all(it.works_since(healed + 1) for it in applications):
-            break
-    end = time.monotonic()
-    records = [list(it.events) for it in applications]
-    for application in applications:
-        application.stop()
+    with ExitStack() as running:
+        applications = [running.enter_context(closing(Application(row, system, f"{trouble}{number}"))) for number, row in enumerate(rows)]
+        for application in applications:
+            wait_until(partial(application.works_since, 0), what=f"{application.row.client} works on {system.name}")
+        column = COLUMNS[trouble]
+        if column.preparation:
+            column.preparation(system)
+        time.sleep(3)
+        start = time.monotonic()
+        column.trouble(system)
+        healed = time.monotonic()
+        for _ in range(RESUME_SECONDS):
+            time.sleep(1)
+            if all(it.works_since(healed + 1) for it in applications):
+                break
+        end = time.monotonic()
+        records = [list(it.events) for it in applications]
     return [books.audit(events, start, healed, end) for events in records]
 
 
 def run_system(system: System, rows: list[Row], troubles: list[str]) -> list[verdicts.Result]:
+    """A trouble that breaks off leaves its cells out. The next one runs if the system is healthy."""
     rows = [it for it in rows if system.name in (Althing.name, it.original)]
     results = [verdicts.Result(client=it.client, job=it.job, server=system.name, cells={}, broken_promises=[]) for it in rows]
-    try:
+    with printing_failure(system.name):
         system.start()
         for trouble in troubles:
             column = COLUMNS[trouble].title
-            for result, cell in zip(results, run_column(system, rows, trouble), strict=True):
-                result["cells"][column] = cell
-                print(f"{column}, {result['client']} on {system.name}: {cell}\n", end="", flush=True)
+            system.await_health()
+            with printing_failure(f"{column} on {system.name}"):
+                for result, cell in zip(results, run_column(system, rows, trouble), strict=True):
+                    result["cells"][column] = cell
+                    print(f"{column}, {result['client']} on {system.name}: {cell}\n", end="", flush=True)
         # The systems that take longer get the CPU.
         for machine in system.machines:
             machine.stop(signal.SIGKILL)
-    except Exception:
-        # The other systems go on for minutes.
-        traceback.print_exc()
-        for log in [*system.directory.glob("*.log"), *system.directory.glob("*/servers.log")]:
-            print(f"the end of {log}:", *log.read_text().splitlines()[-15:], sep="\n", file=sys.stderr)
-        raise
     return results
+
+
+@contextmanager
+def printing_failure(what: str) -> Iterator[None]:
+    try:
+        yield
+    except (AssertionError, OSError, subprocess.SubprocessError):
+        print(f"{what} broke off: {traceback.format_exc()}", file=sys.stderr)
+
+
+def keep_logs(directory: Path) -> None:
+    shutil.rmtree(LOGS, ignore_errors=True)
+    for log in [*directory.glob("*/*.log"), *directory.glob("*/*/*.log")]:
+        copy = LOGS / log.relative_to(directory)
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(log, copy)
 
 
 def parse_flags() -> tuple[argparse.Namespace, list[Row]]:
@@ -108,8 +128,6 @@ def parse_flags() -> tuple[argparse.Namespace, list[Row]]:
     parser.add_argument("--trouble", action="append", choices=COLUMNS, help="only this column")
     parser.add_argument("--save", action="store_true", help="save the results, and write them into the manual")
     flags = parser.parse_args()
-    if flags.save and (flags.client or flags.trouble):
-        parser.error("only the whole table can be saved")
     rows = all_rows(flags.consul, flags.etcd_counters)
     texts = flags.client or [""]
     matches = {text: [it for it in rows if text.lower() in f"{it.client} {it.original or ''}".lower()] for text in texts}
@@ -120,6 +138,7 @@ def parse_flags() -> tuple[argparse.Namespace, list[Row]]:
 
 def main() -> None:
     flags, rows = parse_flags()
+    troubles = flags.trouble or list(COLUMNS)
     needed = {Althing.name, *(it.original for it in rows)}
     with (
         tempfile.TemporaryDirectory(prefix="althing-e2e-", ignore_cleanup_errors=True) as directory,
@@ -128,24 +147,26 @@ def main() -> None:
         slow_disk = compile_slow_disk(Path(directory))
         systems = [it(getattr(flags, it.name.lower()), Path(directory), slow_disk) for it in SYSTEMS if it.name in needed]
         versions = [it.version() for it in systems]
-        runs = threads.map(lambda it: run_system(it, rows, flags.trouble or list(COLUMNS)), systems)
+        runs = threads.map(lambda it: run_system(it, rows, troubles), systems)
         measured = [result for run in runs for result in run]
-    failures = []
-    for result in measured:
-        findings = [it for it in verdicts.judge(result, measured) if not it.exception]
-        result["broken_promises"] = [it.text for it in findings]
-        failures += [f"{result['client']}: {it.text}" for it in findings]
-    results = page.Results(
+        keep_logs(Path(directory))
+    unfinished = [name for name in troubles if any(COLUMNS[name].title not in it["cells"] for it in measured)]
+    run = page.Run(
         date=datetime.datetime.now(datetime.UTC).date().isoformat(),
         versions=versions,
         cores=len(os.sched_getaffinity(0)),
         load_average=round(os.getloadavg()[2], 1),
-        rows=measured,
+        clients=[it.client for it in rows],
+        columns=[COLUMNS[it].title for it in troubles if it not in unfinished],
     )
-    print(page.tables(results))
-    if flags.save:
-        page.save(results)
-    assert not failures, "\n".join(["the manual promises more:", *failures])
+    results = page.merged(page.Results(runs=[], rows=[]), run, measured)
+    if run["columns"]:
+        print(page.tables(results))
+        if flags.save:
+            page.save(page.merged(page.load(), run, measured) if flags.client or flags.trouble else results)
+    failures = [f"{it['client']}: {text}" for it in results["rows"] for text in it["broken_promises"]]
+    failures += [f"--trouble {it} broke off" for it in unfinished]
+    assert not failures, "\n".join(["the manual promises more:", *failures, f"the logs are in {LOGS}"])
 
 
 if __name__ == "__main__":

@@ -15,6 +15,7 @@ SLOW_SYNCS, SLOW_SYNCS_ONE_DEAD, PAUSE, SLOW_COMMAND, SLOW_SCRIPT, TIMEOUTS = TR
 # In these columns a machine stops answering for good, or for longer than clients wait. Each hits every machine.
 OUTAGES = (KILL, FREEZE, PARTITION, SLOW_SYNCS_ONE_DEAD)
 FAULTS = 3
+RESTART_ROUNDS = 5
 WORKERS = 4
 COUNTERS = 3
 # By default it avoids a failed server for a minute.
@@ -23,9 +24,16 @@ SLOW_TO_RESUME = "pymemcache"
 
 def allowance(job: str, column: str, cell: Cell) -> tuple[int, int]:
     """How much may be lost, and how much doubled. A fault can take the reply to one request of each connection."""
+    if (job, column) == ("no reply", ROLLING_RESTART):
+        # The kernel resets a connection that arrives as its listener closes, and this client does not wait to learn that.
+        return FAULTS * RESTART_ROUNDS, 0
     if column not in OUTAGES:
         # A client whose own timeout is shorter than the trouble repeats a write that may have run.
         return 0, cell["errors"] if job == "counters" and column != ROLLING_RESTART else 0
+    if column == SLOW_SYNCS_ONE_DEAD and job in ("queue", "counters"):
+        # A write waits for up to two syncs, which outlasts some clients' timeouts. Each write that they give up on may still run.
+        lost, doubled = allowance(job, KILL, cell)
+        return (max(lost, cell["errors"]), doubled) if job == "queue" else (lost, max(doubled, cell["errors"]))
     return {
         "queue": (FAULTS * WORKERS, FAULTS),
         "counters": (0, FAULTS * COUNTERS),

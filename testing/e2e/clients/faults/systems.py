@@ -2,6 +2,7 @@
 """Althing and the systems that it replaces, each on three machines. A machine is a network namespace on a bridge."""
 
 import base64
+import datetime
 import json
 import os
 import re
@@ -25,6 +26,10 @@ BACKEND_PORT = 8000
 
 def output(*command: str | Path) -> str:
     return subprocess.run(command, check=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=150).stdout
+
+
+def timestamp() -> str:
+    return datetime.datetime.now(datetime.UTC).isoformat(timespec="milliseconds")
 
 
 def await_true(condition: Callable[[], object], what: str) -> None:
@@ -75,12 +80,18 @@ class Machine:
         output("ip", "link", "set", link, "master", f"bridge{subnet}", "up")
         output(*self.enter, "sh", "-ec", f"ip address add {self.address}/24 dev eth0; ip link set eth0 up; ip link set lo up")
 
+    def log_fault(self, what: str) -> None:
+        with self.directory.with_name("faults.log").open("a") as log:
+            print(timestamp(), self.name, what, file=log)
+
     def start(self, commands: Sequence[Command]) -> None:
+        self.log_fault("starts")
         launcher: Command = [*self.enter, self.slow_disk, self.sync_delay]
         with (self.directory / "servers.log").open("a") as log:
             self.processes = [subprocess.Popen([*launcher, *it], cwd=self.directory, stdout=log, stderr=log) for it in commands]
 
     def send(self, how: signal.Signals) -> None:
+        self.log_fault(how.name)
         for process in self.processes:
             assert process.poll() is None, f"a process on {self.address} has ended by itself"
             process.send_signal(how)
@@ -95,8 +106,11 @@ class Machine:
         addresses = ", ".join(it.address for it in senders)
         chain = f"chain in {{ type filter hook input priority 0; ip saddr {{ {addresses} }} drop; }}"
         output(*self.enter, "nft", f"table ip fault {{ {chain}; }}")
-        yield
-        output(*self.enter, "nft", "delete table ip fault")
+        self.log_fault(f"drops packets of {addresses}")
+        try:
+            yield
+        finally:
+            output(*self.enter, "nft", "delete table ip fault")
 
     @contextmanager
     def delaying_syncs(self, milliseconds: int) -> Iterator[None]:
@@ -104,8 +118,11 @@ class Machine:
         draft = self.sync_delay.with_suffix(".new")
         draft.write_text(str(milliseconds))
         draft.rename(self.sync_delay)
-        yield
-        self.sync_delay.unlink()
+        self.log_fault(f"delays syncs by {milliseconds} ms")
+        try:
+            yield
+        finally:
+            self.sync_delay.unlink()
 
 
 class System(ABC):

@@ -66,6 +66,14 @@ class Verdicts(unittest.TestCase):
             lines = page.table([row("Althing", PARTITION, ours), row("Valkey", PARTITION, cell())], [PARTITION])
             self.assertTrue(lines[2].endswith(mark), lines[2])
 
+    def test_a_repeated_column_replaces_only_its_own_cells_verdicts_and_run(self) -> None:
+        results = page.Results(runs=[], rows=[])
+        for date, column, errors in (("1", KILL, 1), ("2", PAUSE, 1), ("3", KILL, 0)):
+            run = page.Run(date=date, versions=[], cores=2, load_average=0, clients=["redis-py"], columns=[column])
+            results = page.merged(results, run, [row("Althing", column, cell(errors)), row("Valkey", column, cell())])
+        self.assertEqual(results["rows"][0]["broken_promises"], ["Pause: 1 errors, and 0 on Valkey"])
+        self.assertEqual([it["date"] for it in results["runs"]], ["2", "3"])
+
 
 if __name__ == "__main__":
     unittest.main()

@@ -100,7 +100,7 @@ class Column:
 
 # By their names on the command line.
 COLUMNS = {
-    "restart": Column(promises.ROLLING_RESTART, in_turn(restart, lambda it: it.machines * 5)),
+    "restart": Column(promises.ROLLING_RESTART, in_turn(restart, lambda it: it.machines * promises.RESTART_ROUNDS)),
     "kill": Column(promises.KILL, in_turn(kill)),
     "freeze": Column(promises.FREEZE, in_turn(partial(freeze, 20))),
     "partition": Column(promises.PARTITION, in_turn(partition)),

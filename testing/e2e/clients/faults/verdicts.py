@@ -6,7 +6,15 @@ from typing import Literal, TypedDict
 
 import promises
 from books import Cell
-from promises import COUNTERS, FAULTS, OUTAGES, PARTITION, SLOW_SYNCS_ONE_DEAD
+from promises import (
+    COUNTERS,
+    FAULTS,
+    FREEZE,
+    OUTAGES,
+    PARTITION,
+    ROLLING_RESTART,
+    SLOW_SYNCS_ONE_DEAD,
+)
 
 OWN_SERVER = "Althing"
 Harm = Literal["errors", "lost", "doubled", "pause_seconds"]
@@ -35,9 +43,12 @@ class Exemption:
     # If these are empty, it covers all.
     originals: tuple[str, ...] = ()
     jobs: tuple[str, ...] = ()
+    clients: tuple[str, ...] = ()
 
     def covers(self, result: Result, original: str, column: str, harm: Harm) -> bool:
         if (self.originals and original not in self.originals) or (self.jobs and result["job"] not in self.jobs):
+            return False
+        if self.clients and result["client"] not in self.clients:
             return False
         if column not in self.columns or harm not in self.limits:
             return False
@@ -72,8 +83,8 @@ EXCEPTIONS = (
     ),
     Exemption(
         "C",
-        {"lost": None},
-        "As for B, and the client has asked not to be told",
+        {"lost": None, "pause_seconds": 45},
+        "As for B, and the client has asked not to be told, so it goes on writing there",
         (PARTITION,),
         UNREPLICATED,
         jobs=("no reply",),
@@ -84,6 +95,35 @@ EXCEPTIONS = (
         "A write is replicated before it is answered, so a member that fails can take the writes under way, or their replies, with it",
         OUTAGES,
         jobs=("queue", "counters", "no reply"),
+    ),
+    Exemption(
+        "E",
+        {"errors": None, "pause_seconds": 5},
+        "Items survive a restart, so a member stores and loads them while its port is closed. memcached starts empty, and this client tries no other server",
+        (ROLLING_RESTART,),
+        ("memcached",),
+        jobs=("no reply",),
+    ),
+    Exemption(
+        "F",
+        {"lost": None},
+        "As for A. A `BRPOP` then outlasts this client's timeout of 5 s, and a pop that is in the log cannot be taken back",
+        (SLOW_SYNCS_ONE_DEAD,),
+        clients=("redis-py",),
+    ),
+    Exemption(
+        "G",
+        {"doubled": None, "pause_seconds": 40},
+        "As for A. Nearly every write then outlasts this client's timeout of 2 s, runs all the same, and is repeated",
+        (SLOW_SYNCS_ONE_DEAD,),
+        clients=("pymemcache, with settings",),
+    ),
+    Exemption(
+        "H",
+        {"errors": FAULTS * COUNTERS},
+        "A member stops proposing a write after 15 s, and says that its outcome is unknown. That time runs on while the member is frozen",
+        (FREEZE,),
+        clients=("pymemcache",),
     ),
 )
 
