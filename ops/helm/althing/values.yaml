@@ -78,7 +78,7 @@ encryption:
 gossip:
   secretName: ""
 
-# docs/operating/backup.md explains these.
+# docs/operating/recovery.md explains these.
 backup:
   # s3://BUCKET/PREFIX. Add its endpoint to the flag allow-outbound.
   to: ""

@@ -13,6 +13,8 @@ from play import NAMESPACES
 
 HERE = Path(__file__).resolve().parent
 DOCS = HERE.parents[2] / "docs"
+# Scenes that the manual does not print. Each file has the name of the page whose prose it checks.
+UNPUBLISHED = HERE / "unpublished"
 # `e2e login recipe` runs this page, with the Python clients that it needs.
 RUN_ELSEWHERE = {"operating/two-teams.md"}
 
@@ -21,7 +23,13 @@ def all_pages() -> list[str]:
     """Returns the operating and migrating pages, and any other that has a scene."""
     names = {str(path.relative_to(DOCS)): path for path in sorted(DOCS.glob("*/*.md"))}
     chosen = [name for name, path in names.items() if name.startswith(("operating/", "migrating/")) or "\n<!-- scene:" in path.read_text()]
-    return [name for name in chosen if name not in RUN_ELSEWHERE and not name.startswith("internals/")]
+    chosen += [str(path.relative_to(UNPUBLISHED)) for path in UNPUBLISHED.glob("*/*.md")]
+    return sorted({name for name in chosen if name not in RUN_ELSEWHERE and not name.startswith("internals/")})
+
+
+def files_of(name: str) -> list[Path]:
+    """Returns a page, and the file of its unpublished scenes if it has one."""
+    return [DOCS / name, *([UNPUBLISHED / name] if (UNPUBLISHED / name).exists() else [])]
 
 
 def play(text: str, index: int, programs: dict[str, str]) -> list[dict[str, str | int]]:
@@ -36,12 +44,22 @@ def play(text: str, index: int, programs: dict[str, str]) -> list[dict[str, str 
 def run_page(selection: str, programs: dict[str, str], update: bool, verbose: bool) -> bool:
     """Plays the scenes of PAGE or PAGE#WORDS, and returns whether all went as the page says."""
     name, _, words = selection.partition("#")
-    text = (DOCS / name).read_text()
-    chosen = [(index, scene) for index, scene in enumerate(page.scenes(text)) if words.lower() in scene.heading.lower()]
-    if words and not chosen:
+    if words and not any(select(path.read_text(), words) for path in files_of(name)):
         raise page.PageError(f"no scene of {name} has {words!r} in its heading")
+    results = [run_file(path, words, programs, update, verbose) for path in files_of(name)]
+    return all(results)
+
+
+def select(text: str, words: str) -> list[tuple[int, page.Scene]]:
+    """Returns the scenes that have `words` in their heading, each with its index."""
+    return [(index, scene) for index, scene in enumerate(page.scenes(text)) if words.lower() in scene.heading.lower()]
+
+
+def run_file(path: Path, words: str, programs: dict[str, str], update: bool, verbose: bool) -> bool:
+    """Plays the selected scenes of one file, and returns whether all went as it says."""
+    name, text = path.relative_to(DOCS.parent), path.read_text()
     passed, changed = True, []
-    for index, scene in chosen:
+    for index, scene in select(text, words):
         began, faults = time.monotonic(), 0
         for step, report in zip(scene.steps, play(text, index, programs), strict=False):
             where = f"{name}:{step.block.start + 1}:\n{step.block.text}"
@@ -56,14 +74,14 @@ def run_page(selection: str, programs: dict[str, str], update: bool, verbose: bo
         print(f"runbooks: {name}, {scene.heading}: {'FAILED' if faults else 'as written'} ({time.monotonic() - began:.0f} s)", flush=True)
         passed &= not faults
     if update and changed:
-        (DOCS / name).write_text(page.with_outputs(text, changed))
+        path.write_text(page.with_outputs(text, changed))
     return passed
 
 
 def main() -> int:
     """Runs the pages. One that fails does not stop the others."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("pages", nargs="*", help="such as operating/members.md, or operating/members.md#quorum for one scene")
+    parser.add_argument("pages", nargs="*", help="such as operating/members.md, or operating/recovery.md#mirror for one scene")
     parser.add_argument("--program", action="append", default=[], metavar="NAME=FILE", help="a program to install on the machines")
     parser.add_argument("--update", action="store_true", help="write each output that differs into its page")
     parser.add_argument("--verbose", action="store_true", help="also print the outputs that are right")

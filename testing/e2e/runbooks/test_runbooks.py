@@ -4,7 +4,7 @@ import unittest
 
 import output
 import page
-from main import DOCS, all_pages
+from main import all_pages, files_of
 
 # Blocks that cannot run here. Raise a number only for a command that needs what the test machines lack.
 UNTESTED = {"operating/install.md": 2, "operating/kubernetes.md": 7, "migrating/applications.md": 1}
@@ -78,9 +78,11 @@ class Pages(unittest.TestCase):
     def test_each_page_follows_the_notation_and_few_blocks_are_untested(self) -> None:
         for name in all_pages():
             with self.subTest(name):
-                text = (DOCS / name).read_text()
-                self.assertTrue(page.scenes(text) or name in UNTESTED)
-                self.assertLessEqual(sum("untested" in block.options for block in page.blocks(text)), UNTESTED.get(name, 0))
+                texts = [path.read_text() for path in files_of(name)]
+                scenes = [scene for text in texts for scene in page.scenes(text)]
+                untested = [block for text in texts for block in page.blocks(text) if "untested" in block.options]
+                self.assertTrue(scenes or name in UNTESTED)
+                self.assertLessEqual(len(untested), UNTESTED.get(name, 0))
 
 
 if __name__ == "__main__":

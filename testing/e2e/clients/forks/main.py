@@ -151,7 +151,7 @@ class Drill:
         site.resume_work(self.book, branches)
 
     def promotions(self, count: int) -> None:
-        """docs/operating/mirror.md: "Promote the mirror by force", and then "Make the old source the mirror"."""
+        """docs/operating/recovery.md: "Fail over to the mirror", and then "Fail back"."""
         mirror = self.new_site(3)
         mirror.run("mirror", "start", "--from", self.primary.endpoints)
         for number in range(1, count + 1):
@@ -174,7 +174,7 @@ class Drill:
         return source
 
     def restore(self) -> None:
-        """docs/operating/backup.md: "Restore a backup or a moment that you choose".
+        """docs/operating/recovery.md: "Restore a backup or a moment that you choose".
 
         The new cluster has one member, so that a copy of its disk has a quorum at another address.
         """
@@ -186,7 +186,7 @@ class Drill:
             self.take_over(site, branches)
 
     def start_copy(self, *, is_repaired: bool) -> None:
-        """docs/operating/forks.md: "Start a copy of the disks". Without the repair, the copy has to notice production by itself."""
+        """docs/concepts/old-disks.md: "Start a copy of the disks". Without the repair, the copy has to notice production by itself."""
         [original] = self.primary.members
         member = Member(self.program, Path(tempfile.mkdtemp(dir=self.directory)), original.name, [])
         member.serve += FLAGS

@@ -73,7 +73,7 @@ class Site:
             member.process.send_signal(signal.SIGCONT)
 
     def resume_work(self, book: books.Book, branches: set[str]) -> None:
-        """Follows docs/operating/forks.md until none of `branches` is prepared. Only `fork list` and the customers are asked."""
+        """Follows docs/operating/recovery.md until none of `branches` is prepared. Only `fork list` and the customers are asked."""
 
         def is_done() -> bool:
             status = self.read("fork", "list")

@@ -1,6 +1,6 @@
 """Usage: main.py ALTHING SERVICE [size|overload]. Runs a service at its largest documented size, and then under overload.
 
-Each module of `services` has the ports and flags of its members, and a function for each half. docs/operating/sizing.md lists the sizes.
+Each module of `services` has the ports and flags of its members, and a function for each half. reliability/tested-sizes.md lists the sizes.
 """
 
 import importlib

@@ -2,7 +2,7 @@
 """Random requests to Consul's API, valid and invalid, over a few names so that they collide.
 
 Each server fills in its own `$SESSION<n>`, the nth latest session, and `$INDEX<key>`, the index at which the key was last seen.
-A comment that begins with "Listed" marks where a difference of docs/migrating/consul.md is avoided, because the states would part.
+A comment that begins with "Listed" marks where a documented difference (see listed.py) is avoided, because the states would part.
 """
 
 import base64

@@ -1,5 +1,5 @@
 # mypy: disallow-untyped-defs
-"""Recognises the differences from Consul that docs/migrating/consul.md lists."""
+"""Recognises the differences from Consul that docs/migrating/consul.md and docs/internals/consul-differences.md list."""
 
 import json
 import re

@@ -34,7 +34,7 @@ const SHUFFLED_PACKAGES: [(&str, &str); 2] =
 /// Options of the suite.
 #[derive(clap::Args)]
 pub struct RunbooksOptions {
-    /// Pages such as operating/members.md, or one scene such as operating/members.md#quorum [default: all]
+    /// Pages such as operating/members.md, or one scene such as operating/recovery.md#mirror [default: all]
     pages: Vec<String>,
     /// The released althing binary that the page on upgrading starts from; `cargo xtask check manual` builds it
     #[arg(long, value_name = "FILE")]
