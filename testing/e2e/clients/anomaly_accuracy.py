@@ -2,7 +2,7 @@
 
 Usage: anomaly_accuracy.py ALTHING
 
-Never tune the detector on these series. They are real, and docs/services/anomaly-detect.md credits them.
+Never tune the detector on these series. They are real, and docs/internals/services.md credits them.
 The incidents are model-labelled: a language model chose their kinds, and this script adds them at seeded times.
 """
 

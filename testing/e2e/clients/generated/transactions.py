@@ -1,4 +1,4 @@
-"""Compares transactions over two keyspaces with a model of docs/services/transactions.md, outbox.md and openapi.json.
+"""Compares transactions over two keyspaces with a model of docs/services/transactions.md, libraries.md, outbox.md and openapi.json.
 
 One client interleaves open transactions, one-shot requests, plain writes and broken locks. Only `contend` waits for a key.
 A transaction that has lost a conflict only commits or aborts, since it may be told at any step.
