@@ -96,16 +96,41 @@ const SOLOS: [Solo; 2] = [
     },
 ];
 
-/// A row that the README repeats. Each is of three members, the default set-up.
-struct Headline {
+/// A row in words that need no knowledge of the benchmarks.
+struct Caption {
     kind: Kind,
     workload: &'static str,
+    text: &'static str,
 }
 
-const HEADLINES: [Headline; 3] = [
-    Headline { kind: Kind::Throughput, workload: "`SET`, leader of 3 members" },
-    Headline { kind: Kind::Throughput, workload: "`GET`, leader of 3 members" },
-    Headline { kind: Kind::Failover, workload: "put" },
+/// The rows that the README always repeats. Each is of three members, the default set-up.
+const HEADLINES: [Caption; 3] = [
+    Caption { kind: Kind::Throughput, workload: "`SET`, leader of 3 members", text: "Redis writes a second" },
+    Caption { kind: Kind::Throughput, workload: "`GET`, leader of 3 members", text: "Redis reads a second" },
+    Caption {
+        kind: Kind::Failover,
+        workload: "put",
+        text: "Pause in etcd writes after the leader is killed",
+    },
+];
+
+/// The README also has the worst row of each of these kinds.
+const WORST_KINDS: [Kind; 4] = [Kind::Throughput, Kind::TailLatency, Kind::Cpu, Kind::Memory];
+
+/// For the rows that are the worst in the saved results.
+const WORST_CAPTIONS: [Caption; 4] = [
+    Caption {
+        kind: Kind::Throughput,
+        workload: "2PC, on the client's connections",
+        text: "Transactions a second across two databases, beside two-phase commit without crash recovery",
+    },
+    Caption {
+        kind: Kind::TailLatency,
+        workload: "`SET`, leader of 3 members",
+        text: "Latency of a Redis write on three servers, 99th percentile",
+    },
+    Caption { kind: Kind::Cpu, workload: "proxied request", text: "CPU time to proxy an HTTP request" },
+    Caption { kind: Kind::Memory, workload: "idle connection", text: "Memory for an idle HTTP connection" },
 ];
 
 /// Rewrites everything that is generated from the saved results.
@@ -249,36 +274,54 @@ fn section(
     )
 }
 
-/// The headlines, and then the worst rows of throughput, tail latency, CPU time and memory.
+/// The README's tables: the headlines, and then the worst rows.
 fn summary(results: &Results) -> String {
     let kind = if results.build.is_profile_guided { ", as it is packaged," } else { "" };
-    let mut text = format!(
-        "These ratios of Althing {}{kind} come from the [benchmarks](docs/reference/benchmarks.md), where servers and stock clients shared {} cores.\n\
-         Althing syncs every write. Valkey syncs too, but does not wait for its replicas. Failover follows a killed process.\n\n\
-         | Set-up | Figure | Peer | Althing ÷ peer | Better is |\n|---|---|---|---|---|\n",
-        results.build.version, results.machine.cores
-    );
-    let line = |setup: &str, row: &Row| {
-        let noun = COMPARISONS.iter().find(|it| it.kind == row.kind).map(|it| it.noun).unwrap_or_default();
-        let better = if row.kind == Kind::Throughput { "higher" } else { "lower" };
-        format!(
-            "| {setup} | {noun}: {} | {} | {} | {better} |\n",
-            row.workload,
-            row.peer,
-            ratio(row.ratio(), BOLD)
-        )
-    };
-    for Headline { kind, workload } in HEADLINES {
-        text.extend(
-            of_kind(results, kind).find(|row| row.workload == workload).map(|row| line("Three members", row)),
-        );
-    }
+    let headlines = HEADLINES
+        .iter()
+        .filter_map(|headline| of_kind(results, headline.kind).find(|row| row.workload == headline.workload));
+    format!(
+        "These figures of Althing {}{kind} come from the [benchmarks](docs/reference/benchmarks.md), where servers and clients shared {} cores.\n\
+         Althing syncs every write to a majority's disks. Valkey, a fork of Redis, syncs too, but does not wait for its replicas.\n\n\
+         {}\nThese are Althing's worst results in throughput, tail latency, CPU time and memory:\n\n{}",
+        results.build.version,
+        results.machine.cores,
+        summary_table("On three servers", headlines),
+        summary_table("Worst case", worst_rows(results)),
+    )
+}
+
+fn worst_rows(results: &Results) -> impl Iterator<Item = &Row> {
     let order =
         |a: &&Row, b: &&Row| a.advantage().unwrap_or_default().total_cmp(&b.advantage().unwrap_or_default());
-    for kind in [Kind::Throughput, Kind::TailLatency, Kind::Cpu, Kind::Memory] {
-        text.extend(of_kind(results, kind).min_by(order).map(|row| line("The worst row", row)));
+    WORST_KINDS.into_iter().filter_map(move |kind| of_kind(results, kind).min_by(order))
+}
+
+fn summary_table<'a>(title: &str, rows: impl Iterator<Item = &'a Row>) -> String {
+    let mut table = format!("| {title} | Althing | Compared with |\n|---|---|---|\n");
+    for row in rows {
+        let what = caption(row).unwrap_or(&row.workload);
+        let ours = with_unit(row.kind, row.ours);
+        let theirs = row.theirs.map(|theirs| with_unit(row.kind, theirs)).unwrap_or_default();
+        table += &format!("| {what} | {ours} | {}: {theirs} |\n", row.peer);
     }
-    text
+    table
+}
+
+fn caption(row: &Row) -> Option<&'static str> {
+    let is_own = |caption: &Caption| caption.kind == row.kind && caption.workload == row.workload;
+    HEADLINES.into_iter().chain(WORST_CAPTIONS).find(is_own).map(|caption| caption.text)
+}
+
+/// A rate gets no unit, because its caption says "a second".
+fn with_unit(kind: Kind, value: f64) -> String {
+    match kind {
+        Kind::Throughput | Kind::Slowdown | Kind::Shards => figure(value),
+        Kind::MedianLatency | Kind::TailLatency | Kind::Latency => format!("{} ms", figure(value / 1000.0)),
+        Kind::Failover | Kind::HungSync => format!("{} ms", figure(value)),
+        Kind::Cpu => format!("{} µs", figure(value)),
+        Kind::Memory => format!("{} bytes", figure(value)),
+    }
 }
 
 fn chart(results: &Results) -> String {
@@ -337,8 +380,7 @@ mod tests {
     fn the_worst_row_has_the_least_throughput_or_the_most_time() {
         let rows = |kind| [row(kind, "less", 5.0), row(kind, "equal", 10.0), row(kind, "more", 20.0)];
         let text = summary(&results("a", [Kind::Throughput, Kind::Cpu].into_iter().flat_map(rows).collect()));
-        let worst = "| The worst row | throughput: less | Valkey | **0.50** | higher |\n\
-                     | The worst row | CPU time: more | Valkey | **2.00** | lower |\n";
+        let worst = "| less | 5.00 | Valkey: 10.0 |\n| more | 20.0 µs | Valkey: 10.0 µs |\n";
         assert!(text.ends_with(worst), "{text}");
     }
 
@@ -386,8 +428,15 @@ mod tests {
     #[test]
     fn every_headline_has_a_saved_row() {
         let saved = Results::load().unwrap();
-        for Headline { kind, workload, .. } in HEADLINES {
+        for Caption { kind, workload, .. } in HEADLINES {
             assert!(of_kind(&saved, kind).any(|row| row.workload == workload), "{workload}");
+        }
+    }
+
+    #[test]
+    fn every_worst_row_has_a_caption() {
+        for row in worst_rows(&Results::load().unwrap()) {
+            assert!(caption(row).is_some(), "WORST_CAPTIONS lacks {:?}: {}", row.kind, row.workload);
         }
     }
 
