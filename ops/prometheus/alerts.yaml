@@ -198,8 +198,9 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.instance }} differs from Prometheus's by {{ $value | humanizeDuration }}."
           runbook: >-
-            Run `chronyc tracking` on that machine and on Prometheus's. Clock skew affects certificates, tokens and log timestamps,
-            but not consensus, leases or locks.
+            Run `chronyc tracking` on that machine and on Prometheus's. A wrong clock affects certificates, tokens, log timestamps and
+            the expiry of Redis and memcached keys. After a change of leader, it can also end a lock's `--min-hold` or `--lock-delay` early.
+            Consensus and the TTLs of leases and locks do not depend on it.
 
       - alert: AlthingFewFileDescriptors
         expr: os_fd_used{job=~".*(althing|etcd).*"} / os_fd_limit > 0.8
