@@ -1,6 +1,7 @@
 //! Whole clusters of real processes, measured by turns in one run, with fsync on.
 //!
-//! `peers` measures the figures of `docs/reference/benchmarks.md`, which also has the method. Run it as `cargo xtask bench peers`.
+//! `peers` measures the figures of `docs/reference/benchmarks.md`, by the method of `docs/internals/benchmarks.md`.
+//! Run it as `cargo xtask bench peers`.
 
 mod aged;
 mod client;

@@ -1,4 +1,7 @@
-//! `cargo xtask book`: checks the manual's links, and builds it with mdBook into `target/book/`.
+//! `cargo xtask book`: checks the links of the two books in `docs/`, and builds them with mdBook.
+//!
+//! The users' manual goes to `target/book/`, and the contributors' book to `target/book/contributors/`. A link between the books is
+//! an ordinary relative link, as a Git host needs it. It works in the built books because each redirects the other's pages.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,23 +15,114 @@ use crate::docs::files;
 use crate::links::Page;
 use crate::needs;
 
-/// Checks the links, and builds the book.
+/// The folder of the contributors' book inside the built manual.
+const CONTRIBUTORS_OUTPUT: &str = "contributors/";
+
+/// The last table of a `book.toml`.
+const REDIRECTS: &str = "[output.html.redirect]";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Book {
+    Manual,
+    Contributors,
+}
+
+impl Book {
+    /// In the order of building: mdBook empties its destination, and the manual's contains the other.
+    const ALL: [Book; 2] = [Book::Manual, Book::Contributors];
+
+    /// `page` is relative to `docs/`.
+    fn of(page: &Path) -> Book {
+        if page.starts_with("internals") || page.starts_with("decisions") {
+            Book::Contributors
+        } else {
+            Book::Manual
+        }
+    }
+
+    /// The folder below `docs/` that has its `SUMMARY.md` and `book.toml`.
+    fn home(self) -> &'static str {
+        match self {
+            Book::Manual => "",
+            Book::Contributors => "internals/",
+        }
+    }
+
+    /// Its folder below `target/book/`.
+    fn output(self) -> &'static str {
+        match self {
+            Book::Manual => "",
+            Book::Contributors => CONTRIBUTORS_OUTPUT,
+        }
+    }
+
+    fn read(self, docs: &Path, name: &str) -> anyhow::Result<String> {
+        let name = format!("{}{name}", self.home());
+        fs::read_to_string(docs.join(&name)).with_context(|| format!("cannot read docs/{name}"))
+    }
+
+    /// Its table of contents, with links that are relative to `docs/`.
+    fn summary(self, docs: &Path) -> anyhow::Result<String> {
+        let below_home = format!("]({}", self.home());
+        Ok(self
+            .read(docs, "SUMMARY.md")?
+            .replace("](", &below_home)
+            .replace(&format!("{below_home}../"), "]("))
+    }
+
+    /// Its pages, relative to `docs/`.
+    fn chapters(self, docs: &Path) -> anyhow::Result<Vec<String>> {
+        Ok(Page::parse(&self.summary(docs)?).links)
+    }
+
+    /// The line of `book.toml` that sends readers to a page of the other book.
+    fn redirect(self, chapter: &str) -> String {
+        let page = Path::new(chapter).with_extension("html");
+        let to_root = "../".repeat(chapter.matches('/').count());
+        let to_other = match self {
+            Book::Manual => CONTRIBUTORS_OUTPUT,
+            Book::Contributors => "../",
+        };
+        format!("\"/{0}\" = \"{to_root}{to_other}{0}\"\n", page.display())
+    }
+
+    /// mdBook wants the table of contents at the top of the sources, so it gets a copy of `docs/`.
+    fn build(self, docs: &Path) -> anyhow::Result<()> {
+        let mut settings = self.read(docs, "book.toml")?;
+        for other in Book::ALL.into_iter().filter(|other| *other != self) {
+            settings.extend(other.chapters(docs)?.iter().map(|chapter| self.redirect(chapter)));
+        }
+        let scratch = tempfile::tempdir()?;
+        let copy = scratch.path().join("docs");
+        command::run(Command::new("cp").arg("-R").arg(docs).arg(&copy))?;
+        fs::write(copy.join("SUMMARY.md"), self.summary(docs)?)?;
+        fs::write(copy.join("book.toml"), settings)?;
+        let output = target_dir().join("book").join(self.output());
+        let mut mdbook = Command::new(needs::program("mdbook"));
+        command::run(mdbook.arg("build").arg(copy).arg("--dest-dir").arg(&output))?;
+        if self == Book::Contributors {
+            // mdBook makes `index.html` a copy of the first page, whose relative links hold only in that page's folder.
+            let refresh =
+                format!("<meta http-equiv=\"refresh\" content=\"0; URL={}README.html\">", self.home());
+            fs::write(output.join("index.html"), format!("<!DOCTYPE html>\n{refresh}\n"))?;
+        }
+        Ok(())
+    }
+}
+
+/// Checks the links, and builds both books.
 ///
 /// # Errors
 /// As [`check`], or mdBook is missing or fails.
 pub fn build() -> anyhow::Result<()> {
     check()?;
-    command::run(
-        Command::new(needs::program("mdbook"))
-            .args(["build", "docs", "--dest-dir"])
-            .arg(target_dir().join("book")),
-    )
+    Book::ALL.into_iter().try_for_each(|book| book.build(&root().join("docs")))
 }
 
-/// Checks the links of the manual, the benchmarks' pages and those in the repository's root.
+/// Checks the links of the books, of the pages in `bench/` and `reliability/`, and of those in the repository's root.
 ///
 /// # Errors
-/// A link is broken, or the table of contents lacks a page.
+/// A link or a redirect is broken, or a page is not in the table of contents of its own book alone.
 pub fn check() -> anyhow::Result<()> {
     let faults = faults(&root().canonicalize()?)?;
     ensure!(faults.is_empty(), "{}", faults.join("\n"));
@@ -37,34 +131,70 @@ pub fn check() -> anyhow::Result<()> {
 
 fn faults(root: &Path) -> anyhow::Result<Vec<String>> {
     let (pages, docs) = (pages(root)?, root.join("docs"));
-    let summary = docs.join("SUMMARY.md");
-    let listed = &pages.get(&summary).context("docs/SUMMARY.md is missing")?.links;
     let mut faults = Vec::new();
     for (path, page) in &pages {
-        let (name, in_book) = (path.strip_prefix(root)?.display(), path.starts_with(&docs));
-        if in_book && *path != summary && !listed.iter().any(|link| docs.join(link) == *path) {
-            faults.push(format!("{name} is not in docs/SUMMARY.md"));
-        }
+        let name = path.strip_prefix(root)?.display();
         for link in &page.links {
-            let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
-            let target = if file.is_empty() { path.clone() } else { path.with_file_name(file) };
-            let lacks_anchor = |page: &Page| !anchor.is_empty() && !page.anchors.contains(anchor);
-            let fault = match target.canonicalize() {
-                Err(_) => "no such file",
-                Ok(target) if in_book && (!target.starts_with(&docs) || target.is_dir()) => {
-                    "not a file of the book"
-                }
-                Ok(target) if pages.get(&target).is_some_and(lacks_anchor) => "no such heading",
-                Ok(_) => continue,
-            };
-            faults.push(format!("{name}: {link}: {fault}"));
+            faults.extend(
+                link_fault(&pages, &docs, path, link).map(|fault| format!("{name}: {link}: {fault}")),
+            );
+        }
+    }
+    for book in Book::ALL {
+        faults.extend(contents_faults(book, &pages, &docs)?);
+        faults.extend(redirect_faults(book, &pages, &docs)?);
+    }
+    Ok(faults)
+}
+
+/// What is wrong with a link of the page at `path`.
+fn link_fault(pages: &BTreeMap<PathBuf, Page>, docs: &Path, path: &Path, link: &str) -> Option<&'static str> {
+    let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+    let target = if file.is_empty() { path.to_owned() } else { path.with_file_name(file) };
+    let lacks_anchor = |page: &Page| !anchor.is_empty() && !page.anchors.contains(anchor);
+    match target.canonicalize() {
+        Err(_) => Some("no such file"),
+        Ok(target) if path.starts_with(docs) && (!target.starts_with(docs) || target.is_dir()) => {
+            Some("not a file of the books")
+        }
+        Ok(target) if pages.get(&target).is_some_and(lacks_anchor) => Some("no such heading"),
+        Ok(_) => None,
+    }
+}
+
+fn contents_faults(book: Book, pages: &BTreeMap<PathBuf, Page>, docs: &Path) -> anyhow::Result<Vec<String>> {
+    let (chapters, home) = (book.chapters(docs)?, book.home());
+    let mut faults = Vec::new();
+    for page in pages.keys().filter_map(|path| path.strip_prefix(docs).ok()) {
+        let belongs = Book::of(page) == book && !page.ends_with("SUMMARY.md");
+        let is_listed = chapters.iter().any(|chapter| Path::new(chapter) == page);
+        if belongs != is_listed {
+            let fault = if belongs { "is not" } else { "does not belong" };
+            faults.push(format!("docs/{} {fault} in docs/{home}SUMMARY.md", page.display()));
         }
     }
     Ok(faults)
 }
 
+/// An old address must lead to a page and a heading that exist today.
+fn redirect_faults(book: Book, pages: &BTreeMap<PathBuf, Page>, docs: &Path) -> anyhow::Result<Vec<String>> {
+    let (settings, name) = (book.read(docs, "book.toml")?, format!("docs/{}book.toml", book.home()));
+    let (_, redirects) =
+        settings.split_once(REDIRECTS).with_context(|| format!("{name} lacks {REDIRECTS}"))?;
+    let mut faults = Vec::new();
+    for (from, to) in redirects.lines().filter_map(|line| line.strip_prefix("\"/")?.split_once("\" = ")) {
+        let link = to.trim_matches('"').replace(".html", ".md");
+        let fault = link_fault(pages, docs, &docs.join(from), &link);
+        faults.extend(fault.map(|fault| format!("{name}: /{from}: {fault}")));
+    }
+    Ok(faults)
+}
+
 fn pages(root: &Path) -> anyhow::Result<BTreeMap<PathBuf, Page>> {
-    let mut paths = [files(&root.join("docs"), "md")?, files(&root.join("bench"), "md")?].concat();
+    let mut paths = Vec::new();
+    for folder in ["docs", "bench", "reliability"] {
+        paths.extend(files(&root.join(folder), "md")?);
+    }
     let beside = fs::read_dir(root)?.flatten().map(|entry| entry.path());
     paths.extend(beside.filter(|path| path.extension().is_some_and(|extension| extension == "md")));
     paths.into_iter().map(|path| Ok((path.clone(), Page::parse(&fs::read_to_string(path)?)))).collect()
@@ -78,21 +208,45 @@ mod tests {
     fn each_kind_of_broken_link_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().canonicalize().unwrap();
-        fs::create_dir(root.join("docs")).unwrap();
+        fs::create_dir_all(root.join("docs/internals")).unwrap();
+        fs::create_dir_all(root.join("docs/decisions")).unwrap();
+        let redirects =
+            "[output.html.redirect]\n\"/good.html\" = \"a.html#title\"\n\"/a.html#bad\" = \"b.html#title\"";
         for (name, text) in [
             ("README.md", "[good](docs/a.md#title) [good](docs) [bad](docs/c.md)"),
-            ("docs/SUMMARY.md", "- [A](a.md)"),
-            ("docs/a.md", "# Title\n[good](#title) [bad](b.md#title) [bad](../README.md)"),
+            ("docs/SUMMARY.md", "- [A](a.md)\n- [D](internals/d.md)"),
+            ("docs/book.toml", redirects),
+            (
+                "docs/a.md",
+                "# Title\n[good](#title) [bad](b.md#title) [bad](../README.md) [good](internals/d.md)",
+            ),
             ("docs/b.md", "# Other"),
+            ("docs/internals/SUMMARY.md", "- [D](d.md)\n- [E](../decisions/e.md)"),
+            ("docs/internals/book.toml", REDIRECTS),
+            ("docs/internals/d.md", "[good](../a.md#title)"),
+            ("docs/decisions/e.md", ""),
+            ("docs/decisions/f.md", ""),
         ] {
             fs::write(root.join(name), text).unwrap();
         }
         let expected = [
             "README.md: docs/c.md: no such file",
             "docs/a.md: b.md#title: no such heading",
-            "docs/a.md: ../README.md: not a file of the book",
+            "docs/a.md: ../README.md: not a file of the books",
             "docs/b.md is not in docs/SUMMARY.md",
+            "docs/internals/d.md does not belong in docs/SUMMARY.md",
+            "docs/book.toml: /a.html#bad: no such heading",
+            "docs/decisions/f.md is not in docs/internals/SUMMARY.md",
         ];
         assert_eq!(faults(&root).unwrap(), expected);
+    }
+
+    #[test]
+    fn each_book_redirects_to_the_pages_of_the_other() {
+        assert_eq!(
+            Book::Manual.redirect("internals/protocols/raft.md"),
+            "\"/internals/protocols/raft.html\" = \"../../contributors/internals/protocols/raft.html\"\n"
+        );
+        assert_eq!(Book::Contributors.redirect("start.md"), "\"/start.html\" = \"../start.html\"\n");
     }
 }

@@ -9,7 +9,7 @@ use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 pub struct Page {
     /// The targets of its links and images, except URLs with a scheme.
     pub links: Vec<String>,
-    /// The anchors of its headings, as GitHub and mdBook derive them.
+    /// The anchors of its headings, as GitHub and mdBook derive them, and those written as `<a id="NAME">`.
     pub anchors: BTreeSet<String>,
 }
 
@@ -27,6 +27,10 @@ impl Page {
                 Event::Start(Tag::Heading { .. }) => heading.clear(),
                 Event::Text(text) | Event::Code(text) => heading.push_str(&text),
                 Event::End(TagEnd::Heading(_)) => page.add_anchor(&heading),
+                Event::InlineHtml(tag) => {
+                    let id = tag.strip_prefix("<a id=\"").and_then(|rest| rest.strip_suffix("\">"));
+                    page.anchors.extend(id.map(str::to_owned));
+                }
                 _ => {}
             }
         }
@@ -55,5 +59,11 @@ mod tests {
         );
         assert_eq!(page.links, ["a.md", "b.png"]);
         assert_eq!(Vec::from_iter(page.anchors), ["a-ports-tls", "f", "f-1"]);
+    }
+
+    #[test]
+    fn a_row_of_a_table_can_have_an_anchor() {
+        let page = Page::parse("| a |\n|---|\n| <a id=\"row\"></a>`b` |\n");
+        assert_eq!(Vec::from_iter(page.anchors), ["row"]);
     }
 }

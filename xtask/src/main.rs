@@ -109,8 +109,10 @@ enum Task {
     Fuzz(fuzz::FuzzArgs),
     /// Write the saved evidence and the sums of the ledger into the manual
     Docs,
-    /// Check the manual's links, and build it with mdBook into target/book
+    /// Check all links, and build the manual and the contributors' book with mdBook into target/book
     Book,
+    /// Renew the README's picture of the dashboard
+    Picture,
     /// What was tried so far, summed up from reliability/ledger.jsonl
     Ledger(ledger::LedgerArgs),
     /// Plant every known bug and count the seeds that the simulator takes to notice it
@@ -140,6 +142,7 @@ fn run(task: Task) -> anyhow::Result<ExitCode> {
             Ok(())
         }
         Task::Web => web::update(),
+        Task::Picture => web::picture(),
         Task::Dist => dist::build(),
         Task::Sim { arguments } => tasks::sim(&arguments),
         Task::Coverage { arguments } => coverage::measure(&arguments),

@@ -28,6 +28,16 @@ pub fn update() -> anyhow::Result<()> {
     lint_and_build(&[])
 }
 
+/// Renews the README's picture, from the dashboard of `althing dev --demo`.
+///
+/// # Errors
+/// The build fails, or the cluster does not become healthy.
+pub fn picture() -> anyhow::Result<()> {
+    needs::provide(&[needs::NPM, needs::Need::Package("chromium")])?;
+    install_packages()?;
+    run(Command::new("node").arg(directory().join("picture.js")).env("ALTHING", ALTHING.built()?))
+}
+
 /// Runs the linter and the type checker, and compares the committed bundles with their source.
 ///
 /// # Errors

@@ -60,9 +60,9 @@ impl Runner {
     /// Its name on the page.
     pub fn title(self) -> &'static str {
         match self {
-            Runner::Protocols => "[The protocol simulator](simulation.md)",
-            Runner::Cluster => "[Whole simulated servers](cluster-simulation.md)",
-            Runner::Nemesis => "[Real processes](nemesis.md#every-service)",
+            Runner::Protocols => "[The protocol simulator](../docs/internals/simulation.md)",
+            Runner::Cluster => "[Whole simulated servers](../docs/internals/cluster-simulation.md)",
+            Runner::Nemesis => "[Real processes](../docs/internals/nemesis.md#every-service)",
         }
     }
 

@@ -1,4 +1,4 @@
-//! The results in the manual, between `<!-- evidence: NAME -->` and `<!-- end -->`.
+//! The results in the books and in `reliability/`, between `<!-- evidence: NAME -->` and `<!-- end -->`.
 
 use std::fs;
 
@@ -16,12 +16,13 @@ use crate::{ledger, parts, simulation};
 type Section = fn(&Results, &[Campaign]) -> String;
 
 /// Each page, the name of its section, and what stands there.
-const PAGES: [(&str, &str, Section); 6] = [
+const PAGES: [(&str, &str, Section); 7] = [
     ("README.md", "services", sections::services),
     ("docs/concepts/why.md", "maturity", sections::levels),
-    ("docs/reference/maturity.md", "checks", sections::details),
-    ("docs/reference/tested-with.md", "suites", |results, _| suites(results)),
-    ("docs/internals/reliability.md", "campaigns", campaigns),
+    ("docs/reference/maturity.md", "faults", |_, _| sections::known_faults()),
+    ("reliability/maturity.md", "checks", sections::details),
+    ("reliability/suites.md", "suites", |results, _| suites(results)),
+    ("reliability/campaigns.md", "campaigns", campaigns),
     ("docs/internals/protocols/README.md", "comparison", |results, _| compared(results)),
 ];
 

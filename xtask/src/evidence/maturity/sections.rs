@@ -38,11 +38,10 @@ pub fn levels(results: &Results, ledger: &[Campaign]) -> String {
 pub fn details(results: &Results, ledger: &[Campaign]) -> String {
     let release = Release::new(results, ledger);
     format!(
-        "## Checks of each service\n\n{}\n\n## Results\n\n{}\n\n## Marks\n\n{}\n\n## Known faults\n\n{}",
+        "## Checks of each service\n\n{}\n\n## Results\n\n{}\n\n## Marks\n\n{}",
         checks(&release),
         records(&release),
-        marks(&release),
-        known_faults()
+        marks(&release)
     )
 }
 
@@ -129,7 +128,8 @@ fn marks(release: &Release<'_>) -> String {
     )
 }
 
-fn known_faults() -> String {
+/// The faults that keep a service from Stable.
+pub fn known_faults() -> String {
     let lines = SERVICES.iter().flat_map(|service| {
         service.known_faults.iter().map(move |fault| format!("- **{}.** {fault}", service.name))
     });

@@ -95,7 +95,7 @@ pub const SERVICES: &[Service] = &[
     },
     Service {
         name: "Locks",
-        readme: ["[Locks](docs/services/locks.md) with fences", "4,096 waiters each"],
+        readme: ["[Locks](docs/services/locks.md) with fencing tokens", "4,096 waiters each"],
         comparisons: &["models/locks", "differential"],
         workloads: &["locks"],
         crates: "lock-",
