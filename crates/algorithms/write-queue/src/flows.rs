@@ -1,6 +1,6 @@
 //! The waiting writes, in flows that take turns, so that a flood of one kind does not starve a lock's renewal.
 
-use std::collections::VecDeque;
+use std::collections::{VecDeque, vec_deque};
 
 use types::Time;
 
@@ -38,6 +38,8 @@ pub(crate) struct Flow<W> {
     pub(crate) key: Key,
     /// How many newer writes have been taken since the oldest was.
     pub(crate) overtaken: u32,
+    /// Since when it has waited for its turn.
+    in_line_since: Time,
     writes: VecDeque<Waiting<W>>,
 }
 
@@ -74,23 +76,28 @@ impl<W> Flows<W> {
                 let place = flow.writes.partition_point(|other| other.arrival.since <= arrival.since);
                 flow.writes.insert(place, waiting);
             }
-            None => self.0.push_back(Flow { key, overtaken: 0, writes: [waiting].into() }),
+            None => {
+                // So does its flow. Otherwise a lock's renewal that claims each of its member's turns would leave them all to other scripts.
+                let place = self.0.partition_point(|other| other.in_line_since <= arrival.since);
+                let flow = Flow { key, overtaken: 0, in_line_since: arrival.since, writes: [waiting].into() };
+                self.0.insert(place, flow);
+            }
         }
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Flow<W>> {
+    pub(crate) fn iter(&self) -> vec_deque::Iter<'_, Flow<W>> {
         self.0.iter()
     }
 
     /// Takes a write of the flow at `position`, whose next turn then comes after those of all others.
-    pub(crate) fn take(&mut self, position: usize, end: End) -> Waiting<W> {
+    pub(crate) fn take(&mut self, now: Time, position: usize, end: End) -> Waiting<W> {
         let mut flow = self.0.remove(position).expect("the position is that of a flow");
         let (taken, overtaken) = match end {
             End::Oldest => (flow.writes.pop_front(), 0),
             End::Newest => (flow.writes.pop_back(), flow.overtaken + 1),
         };
         if !flow.writes.is_empty() {
-            self.0.push_back(Flow { overtaken, ..flow });
+            self.0.push_back(Flow { overtaken, in_line_since: now, ..flow });
         }
         taken.expect("an empty flow is removed")
     }

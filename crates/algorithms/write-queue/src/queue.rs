@@ -271,14 +271,15 @@ impl<W: Client> WriteQueue<W> {
     }
 
     /// A claim is expected to be turned away. If it comes too late for that, a plain write does no harm by running out of turn.
+    /// Among equals the last flow claims, because the claim costs a flow its place.
     fn cheapest_flow(&self) -> Option<usize> {
-        let flows = self.flows.iter().enumerate();
+        let flows = self.flows.iter().enumerate().rev();
         flows.min_by_key(|(_, flow)| (flow.key.may_hold, flow.key.is_large)).map(|(position, _)| position)
     }
 
     /// Also returns how many requests it has admitted.
     fn take(&mut self, now: Time, position: usize, end: End) -> (Verdict<W>, usize) {
-        let waiting = self.flows.take(position, end);
+        let waiting = self.flows.take(now, position, end);
         if is_over(now, &waiting, self.bugs) {
             return (self.dropped(now, waiting), 0);
         }

@@ -107,6 +107,48 @@ fn after_a_hold_the_plain_writes_go_first_and_then_one_script() {
 }
 
 #[test]
+fn a_renewal_gets_a_turn_although_its_member_and_another_repeat_long_scripts() {
+    const LONG: u64 = 0;
+    const RENEWAL: u64 = 1;
+    // A write's flow can be read from the time at which its client leaves.
+    let only_flow = |verdicts: Vec<Verdict<Write<'_>>>| match &verdicts[..] {
+        [Verdict::Admitted(write, _)] => FOR_EVER - write.leaves_ms,
+        _ => panic!("{} writes have left the queue", verdicts.len()),
+    };
+    for (renewals, long_returns_first) in [(1, true), (1, false), (2, true), (2, false)] {
+        let clock = Cell::new(1_000);
+        let mut queue = WriteQueue::new(LAG_MAX);
+        let send = |queue: &mut _, flow, since_ms| {
+            push(queue, &clock, FOR_EVER - flow, |it| {
+                *it = Arrival { flow, may_hold: true, since: at(since_ms), ..*it }
+            });
+        };
+        (0..renewals).for_each(|_| send(&mut queue, RENEWAL, 1_000));
+
+        // This member's long script has just ended, and its client sends the next one while the other member holds the shard.
+        clock.set(1_010);
+        if long_returns_first {
+            send(&mut queue, LONG, 1_010);
+        }
+        let taken = Log { hold: Hold::Taken { id: 7, needs_claim: true }, ..log(0) };
+        let mut claims = queue.poll(at(1_010), &taken);
+        let Some(Verdict::Admitted(claim, Some(pass))) = claims.pop() else {
+            panic!("no script claims the turn")
+        };
+        clock.set(1_020);
+        if !long_returns_first {
+            send(&mut queue, LONG, 1_020);
+        }
+        queue.handle_answered(at(1_020), pass);
+        send(&mut queue, FOR_EVER - claim.leaves_ms, claim.sent_ms);
+        assert!(queue.poll(at(1_020), &taken).is_empty());
+
+        let next = only_flow(queue.poll(at(1_500), &log(0)));
+        assert_eq!(next, RENEWAL, "{renewals} renewals, {long_returns_first}");
+    }
+}
+
+#[test]
 fn large_writes_wait_for_memory_while_small_ones_pass_and_a_huge_one_goes_alone() {
     let clock = Cell::new(1_000);
     let mut queue = WriteQueue::new(LAG_MAX);
