@@ -34,6 +34,9 @@ const HUNG_TIMEOUTS: u32 = 10;
 const SYNCS_PER_TIMEOUT: u32 = 10;
 const OUTLIER_FACTOR: u32 = 4;
 
+/// When all disks turn slow together, the others' probes begin up to an interval later, and their reports take another.
+const REPORT_LAG: Duration = INTERVAL.saturating_mul(2);
+
 /// A disk that is slow now and then gets no leaders back for this long.
 const AVOIDED_FOR: Duration = Duration::from_secs(20);
 
@@ -55,6 +58,8 @@ pub(crate) struct DiskHealth {
     syncing_since: Option<Instant>,
     /// The median of the other members' sync times.
     usual: Option<Duration>,
+    /// While the disk is slow: when the others' reports would show that theirs are slow, too.
+    confirmed_at: Option<Instant>,
     faulty_at: Option<Instant>,
 }
 
@@ -65,6 +70,7 @@ impl DiskHealth {
             samples: VecDeque::new(),
             syncing_since: None,
             usual: None,
+            confirmed_at: None,
             faulty_at: None,
         }
     }
@@ -82,14 +88,25 @@ impl DiskHealth {
     /// A member that `is_short` of disk refuses the writes that are sent or forwarded to it.
     fn compare(&mut self, others: Vec<Duration>, is_short: bool, now: Instant) {
         self.usual = median(others);
-        self.faulty_at = (is_short || self.fault(now).is_some()).then_some(now).or(self.faulty_at);
+        let fault = self.fault(now);
+        // On slow disks a transfer stops writes for several syncs. So the first member to notice waits for one more probe of the others.
+        let due = now + self.measured().unwrap_or_default() + REPORT_LAG;
+        self.confirmed_at = fault.map(|_| self.confirmed_at.unwrap_or(due));
+        let is_faulty = match fault {
+            Some(DiskFault::Slow(_)) => self.is_avoided(now) || self.confirmed_at.is_some_and(|at| at <= now),
+            Some(DiskFault::Hung(_)) => true,
+            None => false,
+        };
+        self.faulty_at = (is_short || is_faulty).then_some(now).or(self.faulty_at);
     }
 
     /// How long a sync takes; `None` until that is known.
     pub(crate) fn sync_time(&self, now: Instant) -> Option<Duration> {
-        let measured =
-            median(self.samples.iter().copied().collect()).filter(|_| self.samples.len() == SAMPLES);
-        self.pending_for(LATE_TIMEOUTS, now).max(measured)
+        self.pending_for(LATE_TIMEOUTS, now).max(self.measured())
+    }
+
+    fn measured(&self) -> Option<Duration> {
+        median(self.samples.iter().copied().collect()).filter(|_| self.samples.len() == SAMPLES)
     }
 
     fn fault(&self, now: Instant) -> Option<DiskFault> {
@@ -230,6 +247,20 @@ mod tests {
         assert!(!is_slow(&[400; 5], &[300, 300]), "all are slow");
         assert!(!is_slow(&[50; 5], &[1, 1]), "it is fast enough");
         assert!(!is_slow(&[400; 5], &[]));
+    }
+
+    #[test]
+    fn a_member_is_avoided_only_if_the_others_are_still_quick_after_their_next_probe() {
+        let (now, slow) = (Instant::now(), Duration::from_millis(1_500));
+        let avoided_after = |others_slow_from: u32| {
+            let mut health = after(&[1, 1, 1_500, 1_500, 1_500], &[1, 1], now);
+            (0..10).find(|&second| {
+                let theirs = if second < others_slow_from { Duration::from_millis(1) } else { slow };
+                health.compare(vec![theirs; 2], false, now + second * SECOND);
+                health.is_avoided(now + second * SECOND)
+            })
+        };
+        assert_eq!([1, 4, u32::MAX].map(avoided_after), [None, None, Some(4)]);
     }
 
     #[test]
