@@ -39,6 +39,8 @@ pub enum Output {
 pub struct Swim {
     config: Config,
     me: Member,
+    /// Replaces our metadata when we refute a suspicion or our death.
+    refutation_metadata: Option<Bytes>,
     name_conflict: Option<SocketAddr>,
     others: Table,
     suspicions: BTreeMap<Name, Suspicion>,
@@ -76,6 +78,7 @@ impl Swim {
         Swim {
             config,
             me,
+            refutation_metadata: None,
             name_conflict: None,
             others: Table::default(),
             suspicions: BTreeMap::new(),
@@ -117,6 +120,17 @@ impl Swim {
         self.me.metadata = metadata;
         self.me.incarnation = self.me.incarnation.saturating_add(1);
         self.announce();
+        Ok(())
+    }
+
+    /// Sets the metadata that this node changes to whenever it refutes a suspicion or its death. Nobody then hears that it is alive
+    /// again together with what it published before it fell silent.
+    ///
+    /// # Errors
+    /// It is beyond the limit.
+    pub fn set_refutation_metadata(&mut self, metadata: Bytes) -> Result<(), LimitError> {
+        check_metadata(&metadata)?;
+        self.refutation_metadata = Some(metadata);
         Ok(())
     }
 

@@ -29,6 +29,23 @@ fn a_crashed_member_is_declared_dead_and_later_forgotten() {
 }
 
 #[test]
+fn a_member_that_thaws_returns_with_its_refutation_metadata() {
+    let mut group = Group::of(3);
+    group.nodes[2].set_refutation_metadata("unchecked".into()).unwrap();
+    group.nodes[2].set_metadata("checked".into()).unwrap();
+    group.run(5);
+    assert_eq!(group.nodes[0].other("n2").unwrap().metadata, "checked");
+
+    let frozen = group.nodes.remove(2);
+    group.run(15);
+    assert_eq!(group.states_of("n2"), [State::Dead; 2]);
+    group.nodes.push(frozen);
+    group.run(60);
+    let thawed = group.nodes[0].other("n2").unwrap();
+    assert_eq!((thawed.state, &thawed.metadata[..]), (State::Alive, &b"unchecked"[..]));
+}
+
+#[test]
 fn a_name_moves_to_another_address_only_after_its_holder_has_died() {
     let mut group = Group::of(3);
     group.add("n2", 9, Bytes::new());

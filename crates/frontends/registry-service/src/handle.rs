@@ -82,6 +82,21 @@ impl Registry {
         }
     }
 
+    /// Whether the catalog is known to show no better results for this process's own node than its checks have now. After a pause or a
+    /// partition it may, and the node must not count as alive again before that has ended.
+    pub fn has_current_results(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let Some(local) = &self.own else { return true };
+            match self.latest().await {
+                Ok(remote) => sync::is_current(&local.state(), &remote.catalog, self.node_name()),
+                Err(error) => {
+                    tracing::debug!(%error, "cannot compare this node's results with the catalog yet");
+                    false
+                }
+            }
+        })
+    }
+
     /// Sets a node's liveness check, which applies to all its instances. Does nothing for an unknown node.
     ///
     /// # Errors

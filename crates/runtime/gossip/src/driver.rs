@@ -126,6 +126,14 @@ impl Gossip {
         Ok(())
     }
 
+    /// See [`Swim::set_refutation_metadata`].
+    ///
+    /// # Errors
+    /// It is beyond the limit.
+    pub fn set_refutation_metadata(&self, metadata: Bytes) -> Result<(), LimitError> {
+        self.state().core.set_refutation_metadata(metadata)
+    }
+
     /// Tells the group that this member stops, and waits while that spreads.
     pub async fn leave(&self) {
         self.state().core.leave();

@@ -34,13 +34,21 @@ const ELSEWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2
 #[derive(Clone)]
 pub struct Joined {
     pub gossip: Gossip,
-    node: Arc<OnceLock<String>>,
+    node: Arc<OnceLock<(String, Arc<Registry>)>>,
 }
 
 impl Joined {
     /// Tells the group that this member's own node has started, so that its liveness check may pass.
-    pub fn announce_node(&self, name: &str) {
-        self.node.get_or_init(|| name.to_owned());
+    pub fn announce_node(&self, name: &str, registry: &Arc<Registry>) {
+        self.node.get_or_init(|| (name.to_owned(), registry.clone()));
+    }
+
+    /// Refuting a suspicion withdraws the node, until the catalog has the results that its checks have now.
+    async fn node_to_publish(&self) -> Option<String> {
+        let (name, registry) = self.node.get()?;
+        let is_published =
+            matches!(Metadata::of(&self.gossip.me()), Some(Metadata::Member { node: Some(_), .. }));
+        (is_published || registry.has_current_results().await).then(|| name.clone())
     }
 }
 
@@ -153,16 +161,21 @@ fn metadata(host: &Host, node: Option<String>) -> Metadata {
 }
 
 /// Publishes this member's client URLs and node, and joins through the gossip ports that the other members advertise.
-async fn follow_members(Joined { gossip, node }: Joined, host: Host, keyspaces: Keyspaces) {
+async fn follow_members(joined: Joined, host: Host, keyspaces: Keyspaces) {
+    let gossip = &joined.gossip;
     let (mut seeds, mut looked_up) = (Vec::new(), Instant::now());
     loop {
-        if let Err(error) = gossip.set_metadata(metadata(&host, node.get().cloned()).encode()) {
+        let node = joined.node_to_publish().await;
+        let published = gossip
+            .set_metadata(metadata(&host, node).encode())
+            .and_then(|()| gossip.set_refutation_metadata(metadata(&host, None).encode()));
+        if let Err(error) = published {
             tracing::warn!(%error, "cannot publish this member's client URLs");
         }
         let current = seed_addresses(&keyspaces);
         if current != seeds || looked_up.elapsed() >= LOOK_UP_EVERY {
             (seeds, looked_up) = (current, Instant::now());
-            registry_gossip::set_seeds(&gossip, &seeds).await;
+            registry_gossip::set_seeds(gossip, &seeds).await;
         }
         tokio::time::sleep(REFRESH_EVERY).await;
     }

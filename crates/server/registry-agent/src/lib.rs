@@ -37,6 +37,8 @@ use report::failure::Failure;
 
 /// How long the first requests wait for the join. After that the agent serves its own node without the members.
 const JOIN_WAIT: Duration = Duration::from_secs(3);
+/// How often the agent looks whether it has had to refute a suspicion.
+const ANNOUNCE_PAUSE: Duration = Duration::from_millis(500);
 
 /// What an agent needs to know.
 #[derive(Clone)]
@@ -109,11 +111,7 @@ pub async fn run(
         ));
         tasks.spawn(registry_service::dns::serve(registry.clone(), ports.dns_udp, ports.dns_tcp));
         tracing::info!(name = %config.machine.name, gossip = %config.advertised, http = %config.http, dns = %config.dns, "agent is ready");
-        let announce = async {
-            registry.old_results_replaced().await;
-            gossip.set_metadata(metadata(config, false)).map_err(Failure::new)
-        };
-        tokio::try_join!(announce, reload_on_hangup(&registry))
+        tokio::try_join!(announce_results(config, &gossip, &registry), reload_on_hangup(&registry))
     };
     tokio::select! {
         Err(failure) = async { tokio::try_join!(join, work) } => return Err(failure),
@@ -127,6 +125,21 @@ pub async fn run(
     };
     tokio::join!(leave, tasks.stop(DRAIN_TIMEOUT));
     Ok(())
+}
+
+/// Lets the members count this node as alive whenever the catalog has its results: after the start, and again after each time that
+/// gossip has suspected it. Otherwise a frozen agent would return with checks that have expired meanwhile.
+async fn announce_results(config: &Config, gossip: &Gossip, registry: &Registry) -> Result<(), Failure> {
+    let current = metadata(config, false);
+    gossip.set_refutation_metadata(metadata(config, true)).map_err(Failure::new)?;
+    registry.old_results_replaced().await;
+    gossip.set_metadata(current.clone()).map_err(Failure::new)?;
+    loop {
+        tokio::time::sleep(ANNOUNCE_PAUSE).await;
+        if gossip.me().metadata != current && registry.has_current_results().await {
+            gossip.set_metadata(current.clone()).map_err(Failure::new)?;
+        }
+    }
 }
 
 /// Earlier releases needed no directory, so a default one that cannot be used does not stop the agent.

@@ -15,7 +15,8 @@ pub enum Metadata {
     Member {
         /// Where agents reach it.
         client_urls: Vec<String>,
-        /// The name of its own node, once the catalog shows no results of that node's checks from before the member started.
+        /// The name of its own node, once the catalog shows no results of that node's checks from before the member started, or was
+        /// last suspected.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         node: Option<String>,
     },
@@ -23,7 +24,7 @@ pub enum Metadata {
     Agent {
         /// Its zone, or empty.
         zone: String,
-        /// The catalog may still show the results of its checks from before it started.
+        /// The catalog may still show the results of its checks from before it started, or was last suspected.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_starting: bool,
         /// Its node is to be removed when it leaves the group.

@@ -117,7 +117,7 @@ impl Reconciler {
                 absent_for,
                 if has_signed_off { Duration::ZERO } else { self.deregister_after },
             ) {
-                // Its instances would return with the results from before its restart.
+                // Its instances would return with the results from before its restart, pause or partition.
                 Action::SetHealth(Status::Passing, _)
                     if current != Some(Status::Passing) && is_starting() => {}
                 Action::SetHealth(status, output) if current.is_some_and(|current| current != status) => {

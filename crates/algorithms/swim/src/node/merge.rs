@@ -95,6 +95,11 @@ impl Swim {
             self.me.incarnation = claim.incarnation.saturating_add(1);
             planted!(RefutesWithSameIncarnation in self.bugs => self.me.incarnation = claim.incarnation);
             self.worsen_health(usize::from(claim.state == State::Suspect));
+            if claim.state != State::Alive
+                && let Some(metadata) = &self.refutation_metadata
+            {
+                self.me.metadata = metadata.clone();
+            }
         } else if claim.state == State::Alive {
             return;
         }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use etcd_machine::Revision;
 use futures_util::future::join_all;
 use http::StatusCode;
-use registry_catalog::{Catalog, Check, Instance, Key, Row, RowKey};
+use registry_catalog::{Catalog, Check, Instance, Key, Row, RowKey, Status};
 use service_kit::ApiError;
 use sim_hooks::knob;
 
@@ -239,6 +239,15 @@ fn differing(a: &Catalog, b: &Catalog, node: &str) -> BTreeSet<Key> {
         }
     }
     found
+}
+
+/// Whether no TTL has run out unnoticed, as it may have just after a pause, and the catalog has no better results than the agent.
+pub(crate) fn is_current(own: &State, remote: &Catalog, node: &str) -> bool {
+    let now = os::since_boot();
+    let is_overdue = own.catalog.checks_on(node).any(|check| {
+        check.status != Status::Critical && own.ttl_expiries.get(&check.id).is_some_and(|at| *at <= now)
+    });
+    !is_overdue && !has_false_health(&own.catalog, remote, node)
 }
 
 /// Whether the catalog has a better result for some check than the agent has.

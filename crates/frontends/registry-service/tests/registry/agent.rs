@@ -250,6 +250,23 @@ async fn a_restart_keeps_the_results_of_ttl_checks_and_their_expiry() {
 }
 
 #[sim_test::test]
+async fn results_are_current_only_once_a_failure_during_an_outage_is_in_the_catalog() {
+    let (cluster, member) = start().await;
+    let (agent, link) = start_agent(&cluster, &member).await;
+    agent.register(json!({ "Name": "web", "Check": { "TTL": "1h", "Status": "passing" } })).await;
+    assert!(agent.registry.has_current_results().await);
+    link.is_cut.store(true, Ordering::Relaxed);
+    agent.put("/v1/agent/check/fail/service:web", json!(null)).await;
+    assert!(!agent.registry.has_current_results().await);
+
+    link.is_cut.store(false, Ordering::Relaxed);
+    while !agent.registry.has_current_results().await {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    assert_eq!(column(&member.get("/v1/health/checks/web").await.body, "/Status"), ["critical"]);
+}
+
+#[sim_test::test]
 async fn a_strict_agent_repairs_the_catalog_but_leaves_overridden_tags() {
     let cluster = TestCluster::start().await;
     let member = Api::of_strict_member(&cluster);

@@ -105,7 +105,7 @@ impl Starter {
         tracing::info!(name = self.machine.name, "this member is a Consul node");
         let announce = async {
             node.old_results_replaced().await;
-            self.joined.announce_node(&self.machine.name);
+            self.joined.announce_node(&self.machine.name, &node);
         };
         let reload = async {
             if !self.machine.files.is_empty()
