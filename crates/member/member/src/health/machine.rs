@@ -1,4 +1,4 @@
-//! What this member's machine withholds from it: CPU time, packets and inodes.
+//! What this member's machine withholds from it: CPU time, briefly or for seconds on end, packets and inodes.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -15,6 +15,12 @@ use super::Health;
 const PAUSE: Duration = Duration::from_millis(430);
 const CPU_SAMPLES: usize = 21;
 
+/// A thread that wakes this late was frozen with its process, for as long as a default election time-out.
+const FREEZE_MIN: Duration = Duration::from_secs(1);
+/// One or two freezes are ordinary events, such as a snapshot or a live migration.
+const FREEZES_MIN: usize = 3;
+const FREEZES_WITHIN: Duration = Duration::from_secs(60);
+
 /// The TCP counters are read after this many pauses.
 const PAUSES_PER_READING: usize = 5;
 const TCP_SAMPLES: usize = 9;
@@ -30,6 +36,8 @@ const INODES_LOW: u64 = 1000;
 #[derive(Default)]
 pub struct Machine {
     cpu_waits: Window<CPU_SAMPLES>,
+    /// When each recent freeze ended, and how long it lasted at least.
+    freezes: Vec<(Instant, Duration)>,
     retransmitted_shares: Window<TCP_SAMPLES>,
     segments: Option<TcpSegments>,
 }
@@ -47,6 +55,27 @@ impl Machine {
     pub fn retransmitted_share(&self) -> Option<f64> {
         planted!(PacketLossIsNotReported => return None);
         self.retransmitted_shares.median()
+    }
+
+    /// The median of the waits for a CPU does not show these, because each freeze is only one sample.
+    pub fn repeated_freezes(&self) -> Option<Condition> {
+        let longest = self.freezes.iter().map(|(_, lasted)| lasted.as_secs_f64()).reduce(f64::max)?;
+        let count = self.freezes.len();
+        (count >= FREEZES_MIN).then(|| {
+            Condition::warning(
+                "process_paused",
+                format!("its whole process was paused {count} times in the last minute, for up to {longest:.0} s"),
+                "look for stolen time, swapping, snapshots or migrations of its machine, or a debugger; vmstat 1 shows the first two",
+            )
+        })
+    }
+
+    fn record_wait(&mut self, now: Instant, wait: Duration) {
+        self.cpu_waits.push(wait.as_secs_f64());
+        self.freezes.retain(|(ended, _)| now.duration_since(*ended) < FREEZES_WITHIN);
+        if wait >= FREEZE_MIN {
+            self.freezes.push((now, wait));
+        }
     }
 
     fn record_segments(&mut self, now: TcpSegments) {
@@ -92,7 +121,7 @@ fn sample(health: &Weak<Health>) {
         std::thread::sleep(PAUSE);
         let wait = due.elapsed();
         let Some(health) = health.upgrade() else { return };
-        health.state().machine.cpu_waits.push(wait.as_secs_f64());
+        health.state().machine.record_wait(due + wait, wait);
         let before = health.state().machine.segments;
         if pause == 0
             && let Some(segments) = os::tcp_segments(before)
@@ -124,6 +153,18 @@ pub fn inode_shortage() -> Option<Condition> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn freezes_are_reported_while_they_recur() {
+        let (mut machine, start) = (Machine::default(), Instant::now());
+        let mut wake = |second, wait_ms| {
+            machine.record_wait(start + Duration::from_secs(second), Duration::from_millis(wait_ms));
+            machine.repeated_freezes().map(|condition| condition.cause)
+        };
+        assert_eq!([wake(5, 2800), wake(10, 1500), wake(12, 900)], [None, None, None]);
+        assert!(wake(15, 1500).unwrap().ends_with("paused 3 times in the last minute, for up to 3 s"));
+        assert_eq!(wake(66, 0), None);
+    }
 
     #[test]
     fn only_retransmissions_that_go_on_and_are_many_count() {

@@ -217,6 +217,7 @@ impl Collector for HealthMetrics {
     fn report_health(&self, report: &mut Report) {
         serving::refusals::report(report);
         report.conditions.extend(machine::inode_shortage());
+        report.conditions.extend(self.0.state().machine.repeated_freezes());
         let State { of_identity, of_replicas, of_clock, of_services, of_restart, unserved, waits, .. } =
             &*self.0.state();
         report.conditions.extend(of_restart.clone());

@@ -5,7 +5,9 @@ use types::ColdSort;
 
 use super::facts::{Facts, Finding, Member, Origin};
 use super::peer_tests;
-use super::problems::{CONDITION, DISKS_HUNG, DISKS_SLOW, INODES_SHORT, LINKS_BROKEN, MEMBERS_DOWN};
+use super::problems::{
+    CONDITION, DISKS_HUNG, DISKS_SLOW, INODES_SHORT, LINKS_BROKEN, MEMBERS_DOWN, PROCESSES_PAUSED,
+};
 use client::{CallError, Cause};
 use report::escape::shell_word;
 use report::output::size;
@@ -263,6 +265,7 @@ fn of_condition(facts: &Facts, member: &Member, condition: &Condition) -> Findin
         "replica_failed" | "replica_stalled" | "replica_stuck" | "task_failing" if has("inodes_short") => {
             Origin::EffectOf(INODES_SHORT)
         }
+        "process_paused" => Origin::Shared(PROCESSES_PAUSED.to_owned()),
         "disk_slow" => Origin::Shared(DISKS_SLOW.to_owned()),
         "replica_stalled" | "replica_stuck" if has("disk_hung") => Origin::EffectOf(DISKS_HUNG),
         "replica_stalled" | "replica_stuck" if has("disk_slow") => Origin::EffectOf(DISKS_SLOW),

@@ -43,6 +43,7 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
         findings.push(network(facts));
         findings.extend(peers(facts));
         findings.extend(clocks(facts));
+        findings.extend(untimed_clocks(facts));
         findings.extend(log_syncs(facts));
         findings.extend(files(facts));
     }
@@ -120,9 +121,25 @@ fn judge(p99_seconds: f64, p50_seconds: Option<f64>, limit: Duration, facts: &Fa
     }
 }
 
+/// A member has read its clock at some time between the question and the answer, so a slow answer says little about that clock.
+fn is_timed_well(state: &State) -> bool {
+    state.told_after.as_secs_f64() <= CLOCKS_APART_MAX_SECONDS
+}
+
+fn untimed_clocks(facts: &Facts) -> impl Iterator<Item = Finding> {
+    facts.answering().filter(|(_, state)| !is_timed_well(state)).map(|(member, state)| {
+        let what = format!(
+            "the clock of {} was not compared: its answer took {:.1?}",
+            member.name, state.told_after
+        );
+        Finding::unknown("clocks", what, "run the doctor again")
+    })
+}
+
 fn clocks(facts: &Facts) -> Option<Finding> {
     let ahead = |(member, state): (_, &State)| Some((state.told.clock_seconds? - state.told_at, member));
-    let mut clocks: Vec<(f64, &Member)> = facts.answering().filter_map(ahead).collect();
+    let timed = facts.answering().filter(|(_, state)| is_timed_well(state));
+    let mut clocks: Vec<(f64, &Member)> = timed.filter_map(ahead).collect();
     clocks.cold_sort_by(|(a, _), (b, _)| a.total_cmp(b));
     let ((late, behind), (early, before)) = (clocks.first()?, clocks.last()?);
     // This machine's is one of them: it judges certificates, too.
@@ -157,7 +174,9 @@ fn log_syncs(facts: &Facts) -> Vec<Finding> {
         let next = "run althing doctor --data-dir DIR on its machine; iostat -x 5 shows the disk's load";
         Some(finding("disk", what, next.to_owned()))
     };
-    facts.answering().filter_map(slow).collect()
+    // A pause of the process counts into the sync that it interrupts.
+    let is_paused = |state: &State| state.told.conditions.iter().any(|it| it.name == "process_paused");
+    facts.answering().filter(|(_, state)| !is_paused(state)).filter_map(slow).collect()
 }
 
 /// The election time-out that a disk is good for is ten times its slow syncs: a leader that waits longer hands over.
@@ -314,6 +333,17 @@ mod tests {
         says(&facts, "clocks: n2 is +0.9 s from this machine's clock, n1 -0.9 s");
         facts.machine.clock_source = Some("hpet".to_owned());
         says(&facts, "clock source: hpet, which is slow to read");
+    }
+
+    #[test]
+    fn a_late_answer_is_no_wrong_clock() {
+        let mut facts = healthy();
+        change(&mut facts, 1, |state| {
+            (state.told.clock_seconds, state.told_after) = (Some(1.5), Duration::from_secs(3));
+        });
+        let found = findings(&facts);
+        assert_eq!(wrongs(&found), "");
+        assert!(found.iter().any(|it| it.what == "the clock of n1 was not compared: its answer took 3.0s"));
     }
 
     /// Ten times a slow sync has to fit into an election time-out.

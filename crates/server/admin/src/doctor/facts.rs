@@ -111,6 +111,8 @@ pub struct State {
     pub status_failure: Option<String>,
     /// When it told that, by this machine's clock, in seconds since 1970.
     pub told_at: f64,
+    /// How long the answer took. `told_at` is the middle of that time.
+    pub told_after: Duration,
     /// The client URL at which it answered; empty if it was asked over the peer port.
     pub url: String,
     /// Who answers at its client URL instead of it, if it was found only among the endpoints.

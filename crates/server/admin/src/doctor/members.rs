@@ -4,6 +4,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use super::endpoints::{self, Identity};
 use super::facts::{Facts, Finding, Machine, Member, State};
+use super::problems::CONDITION;
 use super::routes;
 use api_types::member_status::MemberStatus;
 use api_types::placement::Placement;
@@ -14,6 +15,7 @@ use client::{CallError, Cause, Client, ServerStatus, members};
 use futures_util::future::join_all;
 use report::failure::Failure;
 use serde_json::Value;
+use serving::health::Severity;
 use types::ColdSort;
 
 /// Answers that a round trip is the median of.
@@ -103,19 +105,36 @@ pub fn unread_statuses(facts: &Facts) -> impl Iterator<Item = Finding> {
 }
 
 /// Tells a blocked client port from a member that is down. The doctor in a member asks all others over the peer port.
-pub async fn unreached_are_up(client: &Client, members: &[Member]) -> bool {
+///
+/// Returns the conditions of the members that cannot be reached from here, if all of those are up. A condition may be why they cannot.
+pub async fn ask_through_peers(client: &Client, members: &[Member]) -> Option<Vec<Finding>> {
     let is_any_silent =
         members.iter().flat_map(|member| &member.state).any(|state| !state.told.silent_members.is_empty());
     if is_any_silent || members.iter().all(|member| member.state.is_ok()) {
-        return false;
+        return None;
     }
     // Without an answer, the members keep counting as down.
     let Ok(report) = client.with_timeout(QUORUM_TIMEOUT).api_get::<Value>(routes::PATH).await else {
-        return false;
+        return None;
     };
-    report["findings"]
-        .as_array()
-        .is_some_and(|findings| findings.iter().all(|finding| finding["about"] != "member"))
+    let findings = report["findings"].as_array()?;
+    findings
+        .iter()
+        .all(|finding| finding["about"] != "member")
+        .then(|| conditions_of_unreached(findings, members))
+}
+
+fn conditions_of_unreached(findings: &[Value], members: &[Member]) -> Vec<Finding> {
+    let read = |finding: &Value| {
+        let (what, condition) = (finding["finding"].as_str()?, finding["condition"].as_str()?);
+        let (name, _) = what.split_once(": ")?;
+        let member = members.iter().find(|member| member.name == name && member.state.is_err())?;
+        let mut found =
+            Finding::wrong(CONDITION, what, finding["remedy"].as_str()?).concerning_member(member);
+        found.condition = Some(condition.to_owned());
+        Some(if finding["severity"] == Severity::Critical.word() { found.critical() } else { found })
+    };
+    findings.iter().filter_map(read).collect()
 }
 
 /// Asks a member at the first of its URLs that works from here.
@@ -176,12 +195,17 @@ pub async fn ask(member: &Client) -> Result<State, CallError> {
         Err(_) if status.consensus.is_empty() => (MemberStatus::default(), None), // etcd has no status
         Err(failure) => (MemberStatus::default(), Some(Failure::from(failure).what().to_owned())),
     };
-    let told_at = asked_at + started.elapsed() / 2;
-    Ok(State { status_failure, ..state(status, round_trips[ROUND_TRIPS / 2], told, told_at) })
+    let asked = (asked_at, started.elapsed());
+    Ok(State { status_failure, ..state(status, round_trips[ROUND_TRIPS / 2], told, asked) })
 }
 
-/// Joins a member's answer to etcd's `Status` with its own status, which it wrote at about `told_at`.
-pub fn state(status: ServerStatus, round_trip: Duration, told: MemberStatus, told_at: SystemTime) -> State {
+/// Joins a member's answer to etcd's `Status` with its own status, which was asked for at `asked_at` and took `told_after`.
+pub fn state(
+    status: ServerStatus,
+    round_trip: Duration,
+    told: MemberStatus,
+    (asked_at, told_after): (SystemTime, Duration),
+) -> State {
     State {
         identity: Some(Identity { cluster: status.cluster, member: status.member }),
         round_trip,
@@ -194,14 +218,32 @@ pub fn state(status: ServerStatus, round_trip: Duration, told: MemberStatus, tol
         consensus: status.consensus,
         errors: status.errors,
         told,
-        told_at: timing::unix_time(told_at).as_secs_f64(),
+        told_at: timing::unix_time(asked_at + told_after / 2).as_secs_f64(),
+        told_after,
         ..State::default()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use serving::health::Condition;
+
     use super::*;
+    use crate::doctor::facts::testing;
+
+    #[test]
+    fn a_member_that_turns_the_doctor_away_tells_why_through_its_peers() {
+        let mut facts = testing::healthy();
+        for id in [2, 3] {
+            let short = Condition::critical("descriptors_short", "too many connections", "fix the client");
+            testing::change(&mut facts, id, |state| state.told.conditions = vec![short]);
+        }
+        let report = Vec::from_iter(crate::doctor::findings(&facts).iter().map(Finding::to_json));
+        testing::silence(&mut facts, 3, "connection error");
+        let found = conditions_of_unreached(&report, &facts.members.unwrap());
+        assert_eq!(testing::wrongs(&found), "condition: n3: too many connections => fix the client");
+        assert_eq!(found[0].severity, Some(Severity::Critical));
+    }
 
     #[test]
     fn a_url_that_another_process_answers_does_not_count_for_its_member() {

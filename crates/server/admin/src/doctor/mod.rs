@@ -124,12 +124,13 @@ pub fn examine<'a>(
             unasked.push(Finding::unasked("upgrade", "the cluster version", Failure::from(failure).what()));
             None
         });
+        let of_unreached = if has_quorum { members::ask_through_peers(client, seen).await } else { None };
         let facts = Facts {
             heartbeat_interval: timing.heartbeat_interval.unwrap_or(HEARTBEAT_INTERVAL),
             election_timeout: timing.election_timeout.unwrap_or(ELECTION_TIMEOUT),
             machine,
             has_quorum,
-            unreached_are_up: has_quorum && members::unreached_are_up(client, seen).await,
+            unreached_are_up: of_unreached.is_some(),
             upgrade,
             placement,
             members,
@@ -137,7 +138,7 @@ pub fn examine<'a>(
             peer_tests,
             own_certificate: client.certificate_expires_at().map(facts::seconds_until),
         };
-        let mut findings = [findings(&facts), unasked].concat();
+        let mut findings = [of_unreached.unwrap_or_default(), findings(&facts), unasked].concat();
         findings.extend(coverage::summary(&findings));
         Ok(findings)
     })

@@ -20,6 +20,8 @@ pub const DISKS_SLOW: &str = "disks slow";
 pub const INODES_SHORT: &str = "inodes short";
 pub const PACKETS_LOST: &str = "packets lost";
 pub const CPU_SHORT: &str = "cpu short";
+/// The key of the members whose processes keep being paused.
+pub const PROCESSES_PAUSED: &str = "processes paused";
 
 /// The topic of what a member reports about itself. Such a finding begins with the member's name and a colon.
 pub const CONDITION: &str = "condition";
@@ -67,12 +69,14 @@ fn place_of(finding: &Finding, problems: &[Problem<'_>]) -> Option<usize> {
         Origin::Shared(key) => with_key(key),
         Origin::EffectOf(key) => with_key(key),
         Origin::Unreachable => {
-            [MEMBERS_DOWN, LINKS_BROKEN, DISKS_HUNG, PACKETS_LOST, CPU_SHORT].into_iter().find_map(with_key)
+            [MEMBERS_DOWN, LINKS_BROKEN, DISKS_HUNG, PACKETS_LOST, PROCESSES_PAUSED, CPU_SHORT]
+                .into_iter()
+                .find_map(with_key)
         }
         Origin::AnyOutage => {
             let mut outages =
                 (0..problems.len()).filter(|place| problems[*place].severity() == Severity::Critical);
-            let of_machine = [PACKETS_LOST, CPU_SHORT].into_iter().find_map(with_key);
+            let of_machine = [PACKETS_LOST, PROCESSES_PAUSED, CPU_SHORT].into_iter().find_map(with_key);
             // With several outages, nothing says which one it follows from.
             match (outages.next(), outages.next()) {
                 (Some(only), None) => Some(only),

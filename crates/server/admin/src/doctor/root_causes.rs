@@ -1,11 +1,11 @@
-//! Members that get no CPU or lose packets. Both look like many other faults, so they come first, and those become their effects.
+//! Members that get no CPU, keep being paused, or lose packets. These look like many other faults, so they come first, and those become their effects.
 
 use types::ColdSort;
 
 use super::facts::{Facts, Finding, Origin};
 use super::peer_tests;
 use super::ports::PORTS_UNREACHED;
-use super::problems::{CPU_SHORT, MEMBERS_DOWN, PACKETS_LOST};
+use super::problems::{CPU_SHORT, MEMBERS_DOWN, PACKETS_LOST, PROCESSES_PAUSED};
 
 /// A member is starved if its threads wait this long for a CPU, and so many times as long as on most other members.
 const CPU_WAIT_SECONDS: f64 = 0.03;
@@ -14,16 +14,17 @@ const OUTLIER_FACTOR: f64 = 4.0;
 /// A healthy network stays far below this.
 const RETRANSMITTED_SHARE: f64 = 0.05;
 
-/// The topics and the conditions that either cause can explain.
+/// The topics and the conditions that each cause can explain.
 const EXPLAINED_TOPICS: [&str; 3] = ["network", "progress", peer_tests::ABOUT];
 const EXPLAINED_CONDITIONS: [&str; 3] = ["commits_slow", "replica_stalled", "replica_stuck"];
 
 /// Puts the root causes before the other `findings`.
 pub fn explain(facts: &Facts, mut findings: Vec<Finding>) -> Vec<Finding> {
     let causes: Vec<_> = cpu_waits(facts).into_iter().chain(packet_loss(facts)).collect();
-    let is_found =
-        |key: &&str| causes.iter().any(|it| matches!(&it.origin, Origin::Shared(own) if own == key));
-    if let Some(key) = [PACKETS_LOST, CPU_SHORT].into_iter().find(is_found) {
+    let is_found = |key: &&str| {
+        causes.iter().chain(&findings).any(|it| matches!(&it.origin, Origin::Shared(own) if own == key))
+    };
+    if let Some(key) = [PACKETS_LOST, PROCESSES_PAUSED, CPU_SHORT].into_iter().find(is_found) {
         for finding in findings.iter_mut().filter(|finding| follows(facts, finding, key)) {
             finding.origin = Origin::EffectOf(key);
         }
@@ -105,6 +106,15 @@ mod tests {
         (1..=2)
             .for_each(|id| change(&mut lossy, id, |state| state.told.silent_members = vec!["3".to_owned()]));
         assert!(causes(&lossy).contains(&"n3 does not answer: timed out".to_owned()));
+    }
+
+    #[test]
+    fn pauses_of_a_process_are_not_blamed_on_its_network_or_its_disk() {
+        let paused = troubled(|state| {
+            state.told.log_sync_p99_seconds = Some(4.0);
+            state.told.conditions.push(Condition::warning("process_paused", "it was paused", "look"));
+        });
+        assert_eq!(causes(&paused), ["n2: it was paused"]);
     }
 
     #[test]

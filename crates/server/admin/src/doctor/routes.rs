@@ -114,27 +114,26 @@ impl DoctorRoutes {
         let members = self.host.members();
         let ask = |id| async move {
             let (asked_at, started) = (SystemTime::now(), Instant::now());
-            (self.ask(id).await, asked_at + started.elapsed() / 2)
+            (self.ask(id).await, (asked_at, started.elapsed()))
         };
         let answers = join_all(members.iter().map(|member| ask(member.id))).await;
-        let examine =
-            |(member, (answer, told_at)): (MemberInfo, (Result<Description, Cause>, SystemTime))| {
-                let id = member.id.0;
-                let state = match answer {
-                    Ok(answer) => Ok(answer.into_state(told_at, self.round_trip(id))),
-                    Err(_) if self.keyspaces.members_losing_large_packets().contains(&member.id) => {
-                        Err(CallError::unreachable("the link to it drops large packets"))
-                    }
-                    Err(Cause::Disconnected) => Err(CallError::unreachable("there is no connection to it")),
-                    Err(Cause::DeclinedBecause(reason)) => Err(CallError::unreachable(reason.to_string())),
-                    Err(_) => {
-                        Err(CallError::unreachable("it is paused, overloaded, cut off, or an older version"))
-                    }
-                };
-                let (is_learner, has_started) = (member.is_learner(), member.is_started());
-                let name = if has_started { member.name } else { format!("{id:x}") };
-                Member { id, name, is_learner, has_started, client_urls: member.client_urls, state }
+        let examine = |(member, (answer, asked)): (MemberInfo, (Result<Description, Cause>, _))| {
+            let id = member.id.0;
+            let state = match answer {
+                Ok(answer) => Ok(answer.into_state(asked, self.round_trip(id))),
+                Err(_) if self.keyspaces.members_losing_large_packets().contains(&member.id) => {
+                    Err(CallError::unreachable("the link to it drops large packets"))
+                }
+                Err(Cause::Disconnected) => Err(CallError::unreachable("there is no connection to it")),
+                Err(Cause::DeclinedBecause(reason)) => Err(CallError::unreachable(reason.to_string())),
+                Err(_) => {
+                    Err(CallError::unreachable("it is paused, overloaded, cut off, or an older version"))
+                }
             };
+            let (is_learner, has_started) = (member.is_learner(), member.is_started());
+            let name = if has_started { member.name } else { format!("{id:x}") };
+            Member { id, name, is_learner, has_started, client_urls: member.client_urls, state }
+        };
         members.into_iter().zip(answers).map(examine).collect()
     }
 
@@ -188,7 +187,7 @@ impl Description {
         Some(Description { status, told: (Codec::JSON.decode)(bytes)? })
     }
 
-    fn into_state(self, told_at: SystemTime, round_trip: Duration) -> State {
-        members::state(self.status.into(), round_trip, self.told, told_at)
+    fn into_state(self, asked: (SystemTime, Duration), round_trip: Duration) -> State {
+        members::state(self.status.into(), round_trip, self.told, asked)
     }
 }
