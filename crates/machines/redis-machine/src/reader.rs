@@ -324,7 +324,7 @@ impl StateGuard<'_> {
 
     /// The keys as they are now, for a [`Mover`](crate::reshard::Mover).
     pub fn source_keys(&self) -> SourceKeys {
-        SourceKeys(self.0.databases[0].clone())
+        SourceKeys { owned: self.0.databases[0].clone(), surrendered: self.0.staged.clone() }
     }
 
     /// How it shares `maxmemory` with the other shards.

@@ -41,7 +41,7 @@ pub(crate) struct State {
     pub(crate) memcached: MemcachedState,
     /// `None` until the first reshard.
     pub(crate) ownership: Option<Ownership>,
-    /// The keys of slots that are arriving from another shard. No command sees them.
+    /// The keys of slots that are arriving from another shard, or that this one has surrendered. No command sees them.
     pub(crate) staged: Database,
     /// Set while an import follows another server.
     pub(crate) following: Option<Vec<crate::follow::Position>>,

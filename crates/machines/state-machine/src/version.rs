@@ -143,6 +143,10 @@ pub enum Feature {
     CheckedGrowth,
     /// Members announce their starts, addresses and log positions to each other, and record their starts in group 0.
     MemberStarts,
+    /// The source of a reshard keeps the keys that it has handed over until every replica of the target has them.
+    RepairableReshards,
+    /// A resource's row says which of its grants are bound to their roles, and end with them.
+    BoundGrants,
 }
 
 /// Begins the command that raises a group's version. No machine's command begins with its first byte.
@@ -253,7 +257,10 @@ impl Feature {
             | Feature::ConsulNodes
             | Feature::LockOwners
             | Feature::CombinedTraceSearch => Version(6),
-            Feature::MemberStarts | Feature::CheckedGrowth => Version(7),
+            Feature::MemberStarts
+            | Feature::CheckedGrowth
+            | Feature::RepairableReshards
+            | Feature::BoundGrants => Version(7),
         }
     }
 }

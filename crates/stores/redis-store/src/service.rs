@@ -14,6 +14,7 @@ pub fn start(host: &Host, keyspaces: &Keyspaces) -> ForwardedSessions {
     shard::publish::start(host, keyspaces);
     feed::start(host, keyspaces);
     link::serve_queries(host, keyspaces);
+    reshard::serve_confirmations(host, keyspaces);
     let state = (host.clone(), keyspaces.clone());
     host.spawn(supervise("saving Redis settings", state.clone(), saved_config::run));
     host.spawn(serving::supervise("starting reshards", state, |(host, keyspaces)| {

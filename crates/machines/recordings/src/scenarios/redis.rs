@@ -405,7 +405,7 @@ fn reshard() -> (Scenario, Scenario) {
     );
     let mut layout = Layout::initial(1);
     layout.begin(2);
-    let mut mover = Mover::new(1, layout.pending()[0], MoveLimits { slots: 4096, bytes: 100 });
+    let mut mover = Mover::new(1, layout.pending()[0], MoveLimits { slots: 4096, bytes: 100 }).surrendering();
     loop {
         let keys = source.applier.machine().reader().lock().source_keys();
         let Some((side, step)) = mover.next_step(keys) else { return (source.scenario, target.scenario) };

@@ -19,7 +19,7 @@ use crate::players::{Kv, Player, Redis, Znodes, apply};
 use crate::scenarios::{self, Scenario};
 
 /// The commands that no release has. Each must be behind a `Feature`. Empty this when a release is recorded.
-const UNRELEASED: &[&str] = &[];
+const UNRELEASED: &[&str] = &["Request::Reshard(Step::Surrender(_))"];
 
 /// The applier's own command, which a repair gives to the machines that have counters.
 const FORK: &str = "fork";
@@ -155,6 +155,7 @@ variants! { request_name, REQUESTS, Request:
     Request::Reshard(Step::Assign { .. }),
     Request::Reshard(Step::Freeze { .. }),
     Request::Reshard(Step::Load(_)),
+    Request::Reshard(Step::Surrender(_)),
     Request::Reshard(Step::Release(_)),
     Request::Reshard(Step::Activate { .. }),
     Request::Reshard(Step::Share(_)),

@@ -34,6 +34,13 @@ pub(crate) fn apply(cx: &mut Context<'_>, step: &Step) -> Report {
             is_known.then(|| cx.state.memory_share = *share).is_some()
         }
         (_, None) => false,
+        (Step::Surrender(attempt), Some(ownership)) => {
+            let is_accepted = cx.at.has(Feature::RepairableReshards) && ownership.surrender(*attempt);
+            is_accepted.then(|| hide_keys(cx.state, attempt.slots)).is_some()
+        }
+        (Step::Release(attempt), Some(ownership)) if ownership.has_surrendered() => {
+            ownership.release(*attempt).then(|| cx.state.staged = Database::default()).is_some()
+        }
         (Step::Freeze { epoch, slots }, Some(ownership)) => {
             ownership.freeze(*epoch, *slots).then(|| dismiss_clients(cx, *slots)).is_some()
         }
@@ -45,7 +52,7 @@ pub(crate) fn apply(cx: &mut Context<'_>, step: &Step) -> Report {
             ownership.activate(*attempt).then(|| adopt_staged(cx.state, *now_ms)).is_some()
         }
     };
-    if is_accepted && matches!(step, Step::Release(_) | Step::Activate { .. }) {
+    if is_accepted && matches!(step, Step::Surrender(_) | Step::Release(_) | Step::Activate { .. }) {
         // Followers keep what they have. In the streams of two shards, a removal could overtake its copy.
         cx.effects.recorder.interrupt();
     }
@@ -153,6 +160,14 @@ fn stage(staged: &mut Database, continued: Option<Bytes>, pieces: Bytes) -> Opti
     let Some((key, entry)) = open else { return Some(Bytes::new()) };
     staged.insert(&key, entry.finish());
     Some(key)
+}
+
+fn hide_keys(state: &mut State, slots: SlotRange) {
+    let visible = &state.databases[0];
+    for (key, entry) in visible.entries().range(visible.ranks_of(slots)) {
+        state.staged.insert(key, entry.clone());
+    }
+    state.databases[0].remove_slots(slots);
 }
 
 fn adopt_staged(state: &mut State, source_now_ms: i64) {

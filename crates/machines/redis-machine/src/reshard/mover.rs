@@ -20,7 +20,10 @@ pub struct MoveLimits {
 
 /// The keys of the source at one moment. Cheap to take.
 #[derive(Clone, Debug)]
-pub struct SourceKeys(pub(crate) Database);
+pub struct SourceKeys {
+    pub(crate) owned: Database,
+    pub(crate) surrendered: Database,
+}
 
 /// Which shard a step is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,8 +41,14 @@ pub struct Mover {
     epoch: u32,
     transfer: Transfer,
     limits: MoveLimits,
+    /// Whether the source surrenders slots before it releases them.
+    surrenders: bool,
     /// The slots before this one are known to have moved.
     next_slot: u16,
+    /// The attempt under way and the source's time, once the source has surrendered its slots.
+    surrendered: Option<(Attempt, i64)>,
+    /// Whether the attempt under way is an earlier mover's.
+    is_resuming: bool,
     phase: Phase,
 }
 
@@ -49,18 +58,25 @@ enum Phase {
     InspectTarget {
         source: Report,
     },
-    /// `frozen` is what an earlier mover left unfinished.
     Freeze {
-        frozen: Option<SlotRange>,
+        /// What an earlier mover left unfinished.
+        unfinished: Option<SlotRange>,
+        /// The number of the attempt that the target stages, or 0.
+        staged_number: u32,
     },
     Frozen(Attempt),
     Copy(Copier),
-    Release(Attempt),
+    /// The source gives the slots up.
+    HandOver(Attempt),
     Activate {
         attempt: Attempt,
         now_ms: i64,
     },
+    /// The target owns the slots, and the source deletes what it has kept of them.
+    Discard(Attempt),
 }
+
+const NEXT_ATTEMPT: Phase = Phase::Freeze { unfinished: None, staged_number: 0 };
 
 /// Cuts the keys of an attempt into chunks.
 #[derive(Debug)]
@@ -78,7 +94,7 @@ impl SourceKeys {
     /// The bytes in each slot. It visits every key.
     pub fn slot_sizes(&self) -> Vec<u64> {
         let mut sizes = vec![0; SLOTS];
-        for (key, entry) in self.0.entries().iter() {
+        for (key, entry) in self.owned.entries().iter() {
             sizes[slot_of(key)] += entry.size(key);
         }
         sizes
@@ -88,7 +104,22 @@ impl SourceKeys {
 impl Mover {
     /// A mover for the first pending transfer of a prepared reshard.
     pub fn new(epoch: u32, transfer: Transfer, limits: MoveLimits) -> Mover {
-        Mover { epoch, transfer, limits, next_slot: transfer.slots.start, phase: Phase::InspectSource }
+        Mover {
+            epoch,
+            transfer,
+            limits,
+            surrenders: false,
+            next_slot: transfer.slots.start,
+            surrendered: None,
+            is_resuming: false,
+            phase: Phase::InspectSource,
+        }
+    }
+
+    /// The same mover, whose source keeps the keys until the target owns them. It needs `Feature::RepairableReshards`.
+    #[must_use]
+    pub fn surrendering(self) -> Mover {
+        Mover { surrenders: true, ..self }
     }
 
     /// The part of the transfer that is known to be done.
@@ -98,30 +129,38 @@ impl Mover {
 
     /// Whether no slot is on its way, so that the mover can be dropped without delaying a client.
     pub fn is_between_attempts(&self) -> bool {
-        matches!(self.phase, Phase::Freeze { frozen: None })
+        matches!(self.phase, Phase::Freeze { unfinished: None, .. })
+    }
+
+    /// Whether the next step deletes keys that the target owns. It must wait until every replica of both shards has logged the steps so
+    /// far (`KeptUntilReplicated`).
+    pub fn is_discarding(&self) -> bool {
+        matches!(self.phase, Phase::Discard(_))
     }
 
     /// The next step; `None` when the transfer is done. `source` must be taken after the last step was applied.
-    pub fn next_step(&mut self, SourceKeys(source): SourceKeys) -> Option<(Side, Step)> {
-        if self.next_slot >= self.transfer.slots.end {
+    pub fn next_step(&mut self, source: SourceKeys) -> Option<(Side, Step)> {
+        if self.is_done() {
             return None;
         }
         Some(match &mut self.phase {
             Phase::InspectSource => (Side::Source, Step::Inspect),
             Phase::InspectTarget { .. } => (Side::Target, Step::Inspect),
-            Phase::Freeze { frozen } => {
-                let slots = frozen.unwrap_or_else(|| self.choose_slots(&source));
+            Phase::Freeze { unfinished, .. } => {
+                let slots = unfinished.unwrap_or_else(|| self.choose_slots(&source.owned));
                 (Side::Source, Step::Freeze { epoch: self.epoch, slots })
             }
             Phase::Frozen(attempt) => {
-                let ranks = source.ranks_of(attempt.slots);
-                let mut copy = Copier { attempt: *attempt, keys: source, ranks, piece: 0, chunks: 0 };
+                let keys = if self.surrendered.is_some() { source.surrendered } else { source.owned };
+                let ranks = keys.ranks_of(attempt.slots);
+                let mut copy = Copier { attempt: *attempt, keys, ranks, piece: 0, chunks: 0 };
                 let chunk = copy.next_chunk(self.limits.bytes);
                 self.phase = Phase::Copy(copy);
                 (Side::Target, Step::Load(chunk))
             }
             Phase::Copy(copy) => (Side::Target, Step::Load(copy.next_chunk(self.limits.bytes))),
-            Phase::Release(attempt) => (Side::Source, Step::Release(*attempt)),
+            Phase::HandOver(attempt) if self.surrenders => (Side::Source, Step::Surrender(*attempt)),
+            Phase::HandOver(attempt) | Phase::Discard(attempt) => (Side::Source, Step::Release(*attempt)),
             Phase::Activate { attempt, now_ms } => {
                 (Side::Target, Step::Activate { attempt: *attempt, now_ms: *now_ms })
             }
@@ -131,36 +170,100 @@ impl Mover {
     /// Takes the answer to the last step. Returns false if it was refused, and the mover starts over. If no answer comes, use a new mover.
     pub fn on_report(&mut self, report: Report) -> bool {
         let phase = std::mem::replace(&mut self.phase, Phase::InspectSource);
-        let next =
-            if report.is_accepted && report.epoch == self.epoch { self.after(phase, report) } else { None };
+        let next = match report.is_accepted {
+            _ if report.epoch != self.epoch => None,
+            true => self.after(phase, report),
+            false => self.after_refusal(&phase, &report),
+        };
         next.map(|next| self.phase = next).is_some()
     }
 
     fn after(&mut self, phase: Phase, report: Report) -> Option<Phase> {
         Some(match phase {
             Phase::InspectSource => Phase::InspectTarget { source: report },
-            Phase::InspectTarget { source } => self.resume(&source, &report),
-            Phase::Freeze { .. } | Phase::Frozen(_) => Phase::Frozen(report.outgoing?),
-            Phase::Copy(copy) if copy.ranks.is_empty() => Phase::Release(copy.attempt),
-            Phase::Copy(copy) => Phase::Copy(copy),
-            Phase::Release(attempt) => Phase::Activate { attempt, now_ms: report.now_ms },
-            Phase::Activate { .. } => {
-                self.note_moved(&report.owned);
-                Phase::Freeze { frozen: None }
+            Phase::InspectTarget { source } => self.resume(&source, &report)?,
+            Phase::Freeze { staged_number, .. } => {
+                let attempt = report.outgoing?;
+                self.is_resuming = false;
+                // After a quorum repair the source may have forgotten attempts. The target would take new chunks for repeated ones.
+                match attempt.number > staged_number {
+                    true => Phase::Frozen(attempt),
+                    false => Phase::Freeze { unfinished: Some(attempt.slots), staged_number },
+                }
+            }
+            Phase::Frozen(_) => return None,
+            Phase::Copy(copy) if !copy.ranks.is_empty() => Phase::Copy(copy),
+            Phase::Copy(Copier { attempt, .. }) => match self.surrendered {
+                Some((_, now_ms)) => Phase::Activate { attempt, now_ms },
+                None => Phase::HandOver(attempt),
+            },
+            Phase::HandOver(attempt) => {
+                self.surrendered = self.surrenders.then_some((attempt, report.now_ms));
+                Phase::Activate { attempt, now_ms: report.now_ms }
+            }
+            Phase::Activate { .. } => match self.surrendered.take() {
+                Some((attempt, _)) => Phase::Discard(attempt),
+                None => {
+                    self.note_moved(&report.owned);
+                    NEXT_ATTEMPT
+                }
+            },
+            // The target may be a further attempt ahead.
+            Phase::Discard(_) if self.is_resuming => Phase::InspectSource,
+            Phase::Discard(attempt) => {
+                self.next_slot = attempt.slots.end;
+                NEXT_ATTEMPT
             }
         })
     }
 
-    /// Goes on where an earlier mover stopped. The source was asked first, so what it had released is staged or owned by the target.
-    fn resume(&mut self, source: &Report, target: &Report) -> Phase {
+    /// Copies surrendered keys again if the target has lost its copy in a quorum repair.
+    fn after_refusal(&self, phase: &Phase, target: &Report) -> Option<Phase> {
+        let (Attempt { slots, number, .. }, _) = self.surrendered?;
+        if !matches!(phase, Phase::Activate { .. }) || target.owned.count_in(slots) > 0 {
+            return None;
+        }
+        // The source numbers no further attempt for slots that it has given up.
+        let latest = target.incoming.map_or(number, |staged| staged.number.max(number));
+        Some(Phase::Frozen(Attempt { epoch: self.epoch, slots, number: latest.saturating_add(1) }))
+    }
+
+    /// Goes on where an earlier mover stopped. The source was asked first, so what it had given up is staged or owned by the target,
+    /// unless a quorum repair has shortened a log. `None` if both claim slots, which they also seem to do while another mover is at work.
+    fn resume(&mut self, source: &Report, target: &Report) -> Option<Phase> {
+        (self.surrendered, self.is_resuming) = (None, true);
+        let range = SlotSet::from(self.transfer.slots);
+        let is_ours = |attempt: &Attempt| range.count_in(attempt.slots) > 0;
+        let (outgoing, incoming) = (source.outgoing.filter(is_ours), target.incoming.filter(is_ours));
+        if let Some(attempt) = outgoing {
+            if target.owned.count_in(attempt.slots) == attempt.slots.len() {
+                return Some(Phase::Discard(attempt));
+            }
+            if source.owned.count_in(attempt.slots) == 0 {
+                self.surrendered = Some((attempt, source.now_ms));
+                let staged = incoming.filter(|it| it.slots == attempt.slots && it.number >= attempt.number);
+                return Some(Phase::Activate { attempt: staged.unwrap_or(attempt), now_ms: source.now_ms });
+            }
+        }
+        // Clients still reach the source, and may have written to these slots. Skipping them would lose that.
+        if !range.intersection(&source.owned).intersection(&target.owned).is_empty() {
+            return None;
+        }
         self.note_moved(&target.owned);
-        match target.incoming {
-            // SingleOwner. Slots of a later transfer are staged only once this one is done, and then no step follows.
+        Some(match incoming {
+            // SingleOwner.
             Some(attempt) if source.owned.count_in(attempt.slots) == 0 => {
                 Phase::Activate { attempt, now_ms: source.now_ms }
             }
-            _ => Phase::Freeze { frozen: source.outgoing.map(|attempt| attempt.slots) },
-        }
+            _ => Phase::Freeze {
+                unfinished: outgoing.or(incoming).map(|attempt| attempt.slots),
+                staged_number: incoming.map_or(0, |attempt| attempt.number),
+            },
+        })
+    }
+
+    fn is_done(&self) -> bool {
+        self.next_slot >= self.transfer.slots.end
     }
 
     fn note_moved(&mut self, target_slots: &SlotSet) {

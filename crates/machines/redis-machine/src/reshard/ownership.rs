@@ -71,6 +71,21 @@ impl Ownership {
         is_possible
     }
 
+    /// Whether `State::staged` holds the keys of the outgoing slots.
+    pub(super) fn has_surrendered(&self) -> bool {
+        self.outgoing.is_some_and(|attempt| self.owned.count_in(attempt.slots) == 0)
+    }
+
+    pub(super) fn surrender(&mut self, attempt: Attempt) -> bool {
+        // The keys go to `State::staged`, so nothing may be there.
+        let is_possible =
+            self.outgoing == Some(attempt) && !self.has_surrendered() && self.incoming.is_none();
+        if is_possible {
+            self.owned.remove(attempt.slots);
+        }
+        is_possible
+    }
+
     pub(super) fn release(&mut self, attempt: Attempt) -> bool {
         // CopiedBeforeReleased: a later attempt may have made the target discard this one's copy.
         let is_latest = self.outgoing.take_if(|latest| *latest == attempt).is_some();
@@ -81,7 +96,7 @@ impl Ownership {
     }
 
     pub(super) fn order_of(&self, Chunk { attempt, index, .. }: &Chunk) -> ChunkOrder {
-        if attempt.epoch != self.epoch || self.owned.count_in(attempt.slots) > 0 {
+        if attempt.epoch != self.epoch || self.owned.count_in(attempt.slots) > 0 || self.has_surrendered() {
             return ChunkOrder::Refused;
         }
         let supersedes = |staged: Attempt| staged.slots == attempt.slots && staged.number < attempt.number;

@@ -29,7 +29,10 @@ pub enum Step {
     },
     /// Stages keys in the target.
     Load(Chunk),
-    /// Makes the source give up the frozen slots and their keys.
+    /// Makes the source give up the frozen slots, and keep their keys where no command sees them. Before
+    /// `Feature::RepairableReshards` it is refused.
+    Surrender(Attempt),
+    /// Makes the source give up the frozen or surrendered slots, and delete their keys.
     Release(Attempt),
     /// Makes the target own the staged slots and their keys.
     Activate {
@@ -92,7 +95,7 @@ pub struct Report {
     pub epoch: u32,
     /// The slots that it owns, frozen ones included.
     pub owned: SlotSet,
-    /// What it has frozen.
+    /// What it has frozen. If it does not own those slots, it has surrendered them.
     pub outgoing: Option<Attempt>,
     /// What it stages.
     pub incoming: Option<Attempt>,
@@ -131,6 +134,7 @@ impl Wire for Step {
                 now_ms.encode(out);
             }
             Step::Share(share) => tagged(7, share, out),
+            Step::Surrender(attempt) => tagged(8, attempt, out),
         }
     }
 
@@ -144,6 +148,7 @@ impl Wire for Step {
             5 => Step::Release(Wire::decode(input)?),
             6 => Step::Activate { attempt: Wire::decode(input)?, now_ms: Wire::decode(input)? },
             7 => Step::Share(Wire::decode(input)?),
+            8 => Step::Surrender(Wire::decode(input)?),
             tag => return Err(WireError::Tag { what: "step of a reshard", tag }),
         })
     }

@@ -14,6 +14,7 @@ mod quota;
 mod relocation;
 mod replica;
 mod reshard;
+mod reshard_repair;
 mod reshard_simulation;
 mod scripts;
 mod versions;

@@ -64,6 +64,8 @@ struct Simulation {
     /// The length of each list, by the acknowledged writes.
     lengths: BTreeMap<String, usize>,
     cancels: bool,
+    /// Whether movers may have their source keep the keys. Some then do not, as while an upgrade is finalized.
+    surrenders: bool,
     /// The answers of the shards that a cancellation has fenced so far.
     fenced: Vec<Report>,
 }
@@ -128,6 +130,7 @@ impl Simulation {
             sent: Vec::new(),
             lengths: BTreeMap::new(),
             cancels: seed % 2 == 1,
+            surrenders: bug.is_none() && seed % 8 >= 2,
             fenced: Vec::new(),
         }
     }
@@ -212,7 +215,10 @@ impl Simulation {
         let (layout, shards) = outdated.unwrap_or(current);
         if let Some(&transfer) = layout.pending().first() {
             let (source, target) = (shards[transfer.source], shards[transfer.target]);
-            let mover = Mover::new(layout.epoch, transfer, LIMITS);
+            let mut mover = Mover::new(layout.epoch, transfer, LIMITS);
+            if self.surrenders && self.rng.chance_ppm(900_000) {
+                mover = mover.surrendering();
+            }
             self.drivers.push(Driver { mover, epoch: layout.epoch, source, target, sent: None });
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
-use keyspaces::{Catalog, CatalogError, GroupId, Keyspace, Keyspaces};
+use keyspaces::{Catalog, CatalogError, Feature, GroupId, Keyspace, Keyspaces};
 use redis_machine::Request;
 use redis_machine::reshard::{
     Cancellation, Layout, MoveLimits, Mover, Report, Side, SlotSet, Step, Transfer,
@@ -16,6 +16,7 @@ use tokio::time::sleep;
 use types::Wire;
 
 use super::invariants::{TransferCheck, check_fenced};
+use super::replicas::Logs;
 use super::steps::{SHARDS_AT_ONCE, ShardError, check_owners, report_of, send};
 use crate::layout::{Replicas, layout_of};
 use crate::link::Link;
@@ -37,6 +38,12 @@ const RECORD_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Lets the front-ends take up added shards, and let go of emptied ones. One that is slower disconnects its subscribers.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
+
+/// How long every replica is waited for, before the reshard names the member that holds it up.
+const CONFIRM_WAIT: Duration = Duration::from_secs(5);
+
+/// The same while clients wait too. The step is then taken without that member.
+const BRIEF_CONFIRM_WAIT: Duration = Duration::from_millis(500);
 
 /// A former leader's mover causes a refusal or two. This many in a row mean that the shards disagree.
 const REFUSALS_MAX: u32 = 10;
@@ -85,15 +92,22 @@ pub(crate) async fn supervise(host: Host, keyspaces: Keyspaces) {
 
 impl Driver {
     async fn run(self) {
+        let mut has_aligned = false;
         loop {
             let catalog = self.keyspaces.catalog();
-            if let Some((keyspace, layout)) = self.find(&catalog)
-                && let (Err(Obstacle(reason)), _) | (_, Err(Obstacle(reason))) =
+            if let Some((keyspace, layout)) = self.find(&catalog) {
+                let shown = layout.reshard.as_ref().and_then(|reshard| reshard.obstacle.as_ref());
+                if shown.is_some() && !has_aligned {
+                    // If a shard is away, the obstacle says so already, or it is not needed yet.
+                    has_aligned = matches!(self.align_epochs(keyspace, &layout).await, Ok(true));
+                }
+                if let (Err(Obstacle(reason)), _) | (_, Err(Obstacle(reason))) =
                     tokio::join!(self.take_turn(keyspace, &layout), self.fence(keyspace, &layout))
-                && layout.reshard.is_some_and(|reshard| reshard.obstacle.as_ref() != Some(&reason))
-            {
-                tracing::warn!(keyspace = self.name, "the reshard waits: {reason}");
-                self.record(Some(&reason), &|_| {}).await.ok(); // it is only shown
+                    && shown != Some(&reason)
+                {
+                    tracing::warn!(keyspace = self.name, "the reshard waits: {reason}");
+                    self.record(Some(&reason), &|_| {}).await.ok(); // it is only shown
+                }
             }
             sleep(RETRY_INTERVAL).await;
         }
@@ -125,6 +139,11 @@ impl Driver {
 
     /// Shard 0 enters the epoch first. From then on it refuses changes of what the added shards are seeded with.
     async fn prepare(&self, keyspace: &Keyspace, layout: &Layout, first: &Shard) -> Result<(), Obstacle> {
+        if layout.cancellation().is_none() {
+            // A survivor whose catalog lacked the reshard could not use its assigned shards.
+            self.await_replicas(keyspace, |catalog| Logs::of(catalog, &all_groups(keyspace)).only_catalog())
+                .await?;
+        }
         let links: Vec<_> = (0..keyspace.groups.len()).map(|shard| self.link(keyspace, shard)).collect();
         // Clients are refused from the first assignment until the last, so none is made while a shard is away.
         send_to_all(&links, &Step::Inspect).await?;
@@ -144,6 +163,10 @@ impl Driver {
         if !awaits_fence(layout) || self.led(keyspace, 0).is_none() {
             return Ok(());
         }
+        self.await_replicas_briefly(keyspace, |catalog| {
+            Logs::of(catalog, &all_groups(keyspace)).only_catalog()
+        })
+        .await;
         let links: Vec<_> = (0..layout.shard_count()).map(|shard| self.link(keyspace, shard)).collect();
         // Clients are refused from the first assignment until the record, so none is made while a shard is away.
         send_to_all(&links, &Step::Inspect).await?;
@@ -157,6 +180,19 @@ impl Driver {
         check_fenced(self.epoch, &reports);
         reached!("a reshard is cancelled while slots are frozen", if reports.iter().any(|it| it.outgoing.is_some()));
         self.record(None, &|layout| layout.settle_cancellation(&reports)).await
+    }
+
+    /// Repeats the assignments that a quorum repair has undone. The leader of shard 0 does it. Returns whether it was done.
+    async fn align_epochs(&self, keyspace: &Keyspace, layout: &Layout) -> Result<bool, Obstacle> {
+        let Some(first) = self.led(keyspace, 0).filter(|_| layout.is_moving()) else { return Ok(false) };
+        let links: Vec<_> = (0..layout.shard_count()).map(|shard| self.link(keyspace, shard)).collect();
+        for (shard, report) in send_to_all(&links, &Step::Inspect).await?.iter().enumerate() {
+            // A shard that was never assigned would be given slots that have moved, without their keys.
+            if report.epoch < self.epoch && (report.epoch > 0 || has_moved_nothing(layout)) {
+                self.assign(layout, &first, &links[shard], shard).await?;
+            }
+        }
+        Ok(true)
     }
 
     /// Brings one shard into the epoch. An added one is seeded from the `first` before.
@@ -192,13 +228,18 @@ impl Driver {
         transfer: Transfer,
     ) -> Result<(), Obstacle> {
         let target = self.link(keyspace, transfer.target);
-        let is_first =
-            layout.reshard.as_ref().is_some_and(|it| it.slots_total as usize == layout.slots_pending());
+        let is_first = has_moved_nothing(layout);
         if is_first && layout.cancellation().is_none() {
             sleep(SETTLE_TIME).await;
         }
         let limits = MoveLimits { slots: ATTEMPT_SLOTS_MAX, bytes: ATTEMPT_BYTES_MAX.get() };
         let mut mover = Mover::new(self.epoch, transfer, limits);
+        if self.is_repairable(keyspace) && source.node().version().has(Feature::RepairableReshards) {
+            mover = mover.surrendering();
+        }
+        let both = [transfer.source, transfer.target].map(|shard| keyspace.groups[shard].id);
+        // What the first new attempt builds on: the assignments, and the progress in the catalog.
+        let mut unconfirmed = Some(if is_first { all_groups(keyspace) } else { both.to_vec() });
         let mut check = TransferCheck::default();
         let mut recorded = Instant::now();
         let mut refusals = 0;
@@ -209,7 +250,16 @@ impl Driver {
             if mover.is_between_attempts() && self.awaits_fence() {
                 return Ok(());
             }
-            let ends_attempt = matches!(step, Step::Activate { .. });
+            if mover.is_between_attempts()
+                && let Some(groups) = unconfirmed.take()
+            {
+                self.await_replicas(keyspace, |catalog| Logs::of(catalog, &groups).and_catalog()).await?;
+            } else if mover.is_discarding() {
+                self.await_replicas(keyspace, |catalog| Logs::of(catalog, &both)).await?;
+            } else if matches!(step, Step::Surrender(_)) {
+                // A survivor that had the activation, but not the freeze, would have two owners of the slots.
+                self.await_replicas_briefly(keyspace, |catalog| Logs::of(catalog, &both[..1])).await;
+            }
             reached!("a slot moves in several chunks", if matches!(&step, Step::Load(chunk) if chunk.index > 0));
             check.before(&step);
             let report = match side {
@@ -222,6 +272,7 @@ impl Driver {
             reached!("a mover finds slots that an earlier one left frozen", if step == Step::Inspect && report.outgoing.is_some());
             check.after(side, &step, &report);
             let is_refused = !mover.on_report(report);
+            let ends_attempt = step != Step::Inspect && mover.is_between_attempts();
             // Between two attempts no slot is frozen, so stopping or waiting delays no client.
             if (is_refused || ends_attempt) && (!is_leader(source) || self.awaits_fence()) {
                 return Ok(());
@@ -235,12 +286,12 @@ impl Driver {
             } else if ends_attempt {
                 refusals = 0;
                 if recorded.elapsed() >= RECORD_INTERVAL {
-                    self.record_moved(mover.moved(), &check).await?;
+                    self.record_moved(keyspace, mover.moved(), &check).await?;
                     recorded = Instant::now();
                 }
             }
         }
-        self.record_moved(mover.moved(), &check).await
+        self.record_moved(keyspace, mover.moved(), &check).await
     }
 
     async fn finish(&self, keyspace: &Keyspace, layout: &Layout) -> Result<(), Obstacle> {
@@ -259,8 +310,48 @@ impl Driver {
         self.record(None, &end).await
     }
 
-    async fn record_moved(&self, moved: Transfer, check: &TransferCheck) -> Result<(), Obstacle> {
+    /// Whether a quorum repair must be able to go on with the reshard, from any of the keyspace's replicas.
+    fn is_repairable(&self, keyspace: &Keyspace) -> bool {
+        self.keyspaces.has(Feature::RepairableReshards) && !keyspace.is_memory_only()
+    }
+
+    /// Waits until the replicas that `choose` picks have logged all that is committed. No client may be waiting for the next step.
+    async fn await_replicas(
+        &self,
+        keyspace: &Keyspace,
+        choose: impl Fn(&Catalog) -> Logs,
+    ) -> Result<(), Obstacle> {
+        let started = Instant::now();
+        while self.is_repairable(keyspace) {
+            // They are chosen anew, because a member may be removed meanwhile.
+            match choose(&self.keyspaces.catalog()).confirm(&self.host, CONFIRM_WAIT).await {
+                Ok(()) => break,
+                Err(error) if started.elapsed() >= CONFIRM_WAIT => return Err(Obstacle(error.to_string())),
+                Err(_) => sleep(RETRY_INTERVAL).await,
+            }
+        }
+        Ok(())
+    }
+
+    /// The same for a step that must not wait for a member that is down. Without that member no key is lost, but a repair from it
+    /// may leave the reshard stuck.
+    async fn await_replicas_briefly(&self, keyspace: &Keyspace, choose: impl Fn(&Catalog) -> Logs) {
+        if self.is_repairable(keyspace) {
+            let logs = choose(&self.keyspaces.catalog());
+            tokio::time::timeout(BRIEF_CONFIRM_WAIT, logs.confirm(&self.host, BRIEF_CONFIRM_WAIT)).await.ok();
+        }
+    }
+
+    async fn record_moved(
+        &self,
+        keyspace: &Keyspace,
+        moved: Transfer,
+        check: &TransferCheck,
+    ) -> Result<(), Obstacle> {
         check.before_recording(moved);
+        // No mover looks at recorded slots again, so no replica may lack a step of theirs.
+        let both = [moved.source, moved.target].map(|shard| keyspace.groups[shard].id);
+        self.await_replicas(keyspace, |catalog| Logs::of(catalog, &both)).await?;
         self.record(None, &|layout| layout.map.record(moved)).await
     }
 
@@ -308,6 +399,14 @@ async fn send_to_all(links: &[Link], step: &Step) -> Result<Vec<Report>, ShardEr
 
 fn awaits_fence(layout: &Layout) -> bool {
     layout.cancellation() == Some(Cancellation::Requested)
+}
+
+fn has_moved_nothing(layout: &Layout) -> bool {
+    layout.reshard.as_ref().is_some_and(|reshard| reshard.slots_total as usize == layout.slots_pending())
+}
+
+fn all_groups(keyspace: &Keyspace) -> Vec<GroupId> {
+    keyspace.groups.iter().map(|group| group.id).collect()
 }
 
 fn is_leader(shard: &Shard) -> bool {

@@ -19,7 +19,8 @@ pub(super) struct TransferCheck {
 impl TransferCheck {
     pub(super) fn before(&self, step: &Step) {
         match step {
-            Step::Release(attempt) => {
+            Step::Release(attempt) if count_in(&self.target_slots, attempt.slots) == attempt.slots.len() => {}
+            Step::Surrender(attempt) | Step::Release(attempt) => {
                 assert_invariant!(
                     self.copied == Some(*attempt),
                     CopiedBeforeReleased,
@@ -54,7 +55,7 @@ impl TransferCheck {
                 check_epoch(chunk.attempt.epoch, report);
                 self.copied = chunk.is_last.then_some(chunk.attempt);
             }
-            Step::Release(attempt) => {
+            Step::Surrender(attempt) | Step::Release(attempt) => {
                 let kept = count_in(&report.owned, attempt.slots);
                 assert_invariant!(kept == 0, SingleOwner, "the source keeps {kept} slots of {attempt:?}");
             }

@@ -8,8 +8,10 @@ mod driver;
 mod elastic;
 mod invariants;
 mod policy;
+mod replicas;
 mod steps;
 
 pub use begin::{ReshardError, begin_reshard, cancel_reshard, current_layout};
 pub(crate) use driver::supervise;
 pub(crate) use elastic::start as start_elastic;
+pub(crate) use replicas::serve as serve_confirmations;

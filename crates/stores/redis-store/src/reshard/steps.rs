@@ -21,7 +21,7 @@ pub(super) enum ShardError {
     /// A log has lost committed steps, through `repair-quorum` or a power loss without syncs.
     #[error(
         "shard {0} disagrees with the others about its slots, because a shard has lost its latest writes; \
-         restore the keyspace from a backup"
+         save the keyspace and restore it, or restore an earlier backup"
     )]
     Inconsistent(usize),
 }
