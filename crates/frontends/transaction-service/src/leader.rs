@@ -16,7 +16,7 @@ use crate::record::Record;
 use crate::record_writer::{Publisher, RecordWriter};
 use crate::term::Term;
 use crate::xid::TransactionId;
-use crate::{finished, recovery, rows, transaction, twins};
+use crate::{finished, grants, recovery, rows, transaction, twins};
 
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
@@ -110,6 +110,7 @@ impl Leader {
             () = term.panicked.notified() => term.set_failed(),
             () = close_before_hand_over(&term) => {}
             () = recovery::scan_repeatedly(&term) => {}
+            () = grants::bind_repeatedly(&term) => {}
             () = finished::expire(store, self.retention) => {}
         }
         Ok(())

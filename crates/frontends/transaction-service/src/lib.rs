@@ -34,6 +34,7 @@ mod evidence;
 mod fence;
 mod finished;
 mod gauges;
+mod grants;
 mod group_commit;
 mod in_doubt;
 mod keyspace;

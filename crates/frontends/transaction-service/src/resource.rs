@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Host, Identity};
 
 use crate::address::{Address, Kind, SslMode};
+use crate::grants;
 use crate::participant::{BranchError, ErrorKind, Participant};
 use crate::service::Service;
 use crate::sql::{Endpoint, Mysql, Postgres, Settings};
@@ -23,6 +24,9 @@ pub struct Resource {
     pub client_certificate: Option<String>,
     /// Who may use it, besides `root`.
     pub roles: BTreeSet<String>,
+    /// Those of the roles whose [grant](crate::grants) ends with them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub bound: BTreeSet<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub settings: Option<Settings>,
     /// As the server said when it was registered.
@@ -47,6 +51,7 @@ impl Resource {
     /// or a change of the password would silently turn TLS off.
     pub fn inherit(&mut self, old: Resource) {
         self.roles.extend(old.roles);
+        self.bound = old.bound;
         self.settings = old.settings;
         if self.ca.is_none() && self.address().is_ok_and(|address| address.lacks_ssl_mode()) {
             self.ca = old.ca;
@@ -82,13 +87,16 @@ impl Resource {
     }
 
     pub fn is_usable_by(&self, identity: &Identity, name: &str) -> Result<bool, ApiError> {
-        let granted = Need::In(&Scope::Resources, Verb::Write, name.as_bytes(), b"");
-        for need in self.roles.iter().map(|role| Need::HaveRole(role)).chain([granted]) {
-            if identity.allows(&[need])? {
+        let may_use =
+            |name: &str| identity.allows(&[Need::In(&Scope::Resources, Verb::Write, name.as_bytes(), b"")]);
+        for role in &self.roles {
+            if identity.allows(&[Need::HaveRole(role)])?
+                && (!self.bound.contains(role) || may_use(&grants::marker(name, role))?)
+            {
                 return Ok(true);
             }
         }
-        Ok(false)
+        may_use(name)
     }
 }
 

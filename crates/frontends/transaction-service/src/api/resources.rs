@@ -22,7 +22,7 @@ use crate::resource::Resource;
 use crate::sql::{Settings, SettingsChange};
 use crate::term::Term;
 use crate::xid::{NAME_PATTERN, check_name};
-use crate::{recovery, rows};
+use crate::{grants, recovery, rows};
 
 /// The time that branches get to finish on the connections of the user that is being replaced.
 const IN_FLIGHT_WAIT: Duration = Duration::from_secs(1);
@@ -96,7 +96,6 @@ pub async fn add(term: &Arc<Term>, identity: &Identity, call: &Call) -> Result<R
         url,
         ca,
         client_certificate,
-        roles,
         settings: term.is_extended().then_some(Settings::DEFAULT),
         ..Resource::default()
     };
@@ -120,6 +119,9 @@ pub async fn add(term: &Arc<Term>, identity: &Identity, call: &Call) -> Result<R
     (resource.is_mysql, resource.has_markers) = (checked.is_mysql, checked.has_markers);
     if old.is_some() {
         check_owners(term, &Target::Resource(name.clone()), &*participant).await?;
+    }
+    for role in &roles {
+        grants::grant(&term.host, &name, &mut resource, role).await?;
     }
     let put = ops::put(rows::resource(&name), rows::encode(&resource));
     write(term, &name, old.map_or(0, |old| old.mod_revision), put).await?;
@@ -201,7 +203,10 @@ pub async fn remove(term: &Term, identity: &Identity, name: &str, call: &Call) -
             ApiError::conflict(format_args!("cannot remove resource {name} without force: {reason}"))
         })?;
     }
+    // A damaged row can be removed too.
+    let bound = rows::decode::<Resource>(&row).map(|resource| resource.bound).unwrap_or_default();
     write(term, name, row.mod_revision, ops::delete(row.key)).await?;
+    grants::remove_markers(&term.host, name, &bound).await;
     tracing::info!(target: "audit", user = identity.name(), resource = name, "resource removed");
     Ok(Reply::ok(&Removed { name, removed: true }))
 }
@@ -219,12 +224,16 @@ pub async fn set_role(
     check_role(&role)?;
     let row = term.participants.row(name)?;
     let mut resource: Resource = rows::decode(&row)?;
+    let mut unbound = BTreeSet::new();
     if is_granted {
-        resource.roles.insert(role.clone());
-    } else if !resource.roles.remove(&role) {
+        grants::grant(&term.host, name, &mut resource, &role).await?;
+    } else if resource.roles.remove(&role) {
+        unbound.extend(resource.bound.take(&role));
+    } else {
         return Err(ApiError::not_found(format_args!("role {role:?} has no right to resource {name}")));
     }
     write(term, name, row.mod_revision, ops::put(row.key, rows::encode(&resource))).await?;
+    grants::remove_markers(&term.host, name, &unbound).await;
     tracing::info!(target: "audit", user = identity.name(), resource = name, role, is_granted, "resource right changed");
     Ok(Reply::ok(&view(term, name, &resource)?))
 }
@@ -302,7 +311,7 @@ fn view(term: &Term, name: &str, resource: &Resource) -> Result<View, ApiError> 
         name: name.to_owned(),
         kind: if resource.is_mysql { Kind::Mysql } else { address.kind },
         url: address.redacted().to_owned(),
-        roles: resource.roles.clone(),
+        roles: grants::holders(&term.host, name, resource)?,
         prepared: scan.prepared.len(),
         scan_error: scan.error,
         settings: (address.kind != Kind::Http).then(|| resource.settings()),

@@ -1,3 +1,4 @@
+use etcd_machine::{AuthChange, Command};
 use http::StatusCode;
 use serde_json::json;
 
@@ -20,6 +21,45 @@ async fn a_resource_takes_a_granted_role() {
     assert_eq!(ann.get("resources").await.1["resources"].as_array().unwrap().len(), 1);
 
     root.ok("resources/a/revoke", json!({ "role": "ann" })).await;
+    ann.refused("transactions", calls(&["a"]), "permission_denied").await;
+}
+
+#[sim_test::test]
+async fn a_grant_does_not_pass_to_a_new_role_of_the_same_name() {
+    let fixture = Fixture::start(HOUR).await;
+    fixture.cluster.enable_authentication("ann", "ann/").await;
+    let (root, ann) = (fixture.client.as_user("root"), fixture.client.as_user("ann"));
+    root.ok("resources/a/grant", json!({ "role": "ann" })).await;
+    ann.ok("transactions", calls(&["a"])).await;
+
+    change_users(&fixture, AuthChange::RoleDelete { name: "ann".to_owned() }).await;
+    give_ann_a_new_role(&fixture, "ann").await;
+    ann.refused("transactions", calls(&["a"]), "permission_denied").await;
+    assert_eq!(root.get("resources").await.1["resources"][0]["roles"], json!([]));
+
+    // Nor does another grant to the new role revive it.
+    root.ok("resources/b/grant", json!({ "role": "ann" })).await;
+    ann.refused("transactions", calls(&["a"]), "permission_denied").await;
+    assert_eq!(root.ok("resources/a/grant", json!({ "role": "ann" })).await["roles"], json!(["ann"]));
+    ann.ok("transactions", calls(&["a", "b"])).await;
+}
+
+/// A row of an earlier release is the same: it has only the role's name.
+#[sim_test::test]
+async fn a_grant_that_is_older_than_its_role_ends_with_that_role() {
+    let fixture = Fixture::start(HOUR).await;
+    fixture.cluster.enable_authentication("ann", "ann/").await;
+    let (root, ann) = (fixture.client.as_user("root"), fixture.client.as_user("ann"));
+    root.ok("resources/a/grant", json!({ "role": "later" })).await;
+    give_ann_a_new_role(&fixture, "later").await;
+    ann.ok("transactions", calls(&["a"])).await;
+
+    let system = fixture.cluster.host.system().unwrap();
+    let row = async || system.get("coordinator/v1/resources/a").await.unwrap().unwrap().value;
+    until(async || String::from_utf8_lossy(&row().await).contains("bound")).await;
+    ann.ok("transactions", calls(&["a"])).await;
+    change_users(&fixture, AuthChange::RoleDelete { name: "later".to_owned() }).await;
+    give_ann_a_new_role(&fixture, "later").await;
     ann.refused("transactions", calls(&["a"]), "permission_denied").await;
 }
 
@@ -76,4 +116,14 @@ async fn a_path_that_only_the_leader_resolves_needs_the_same_rights() {
     ann.refused("transactions/t/nothing", json!({}), "not_found").await;
     ann.refused("resources/a/grant/", json!({ "role": "ann" }), "permission_denied").await;
     root.ok("resources/a/grant/", json!({ "role": "ann" })).await;
+}
+
+async fn give_ann_a_new_role(fixture: &Fixture, role: &str) {
+    change_users(fixture, AuthChange::RoleAdd { name: role.to_owned() }).await;
+    change_users(fixture, AuthChange::UserGrantRole { user: "ann".to_owned(), role: role.to_owned() }).await;
+}
+
+async fn change_users(fixture: &Fixture, change: AuthChange) {
+    let users = fixture.cluster.host.keyspace(service_kit::DEFAULT).unwrap();
+    users.propose(Command::Auth(change)).await.unwrap();
 }
