@@ -77,7 +77,6 @@ echo '# Starting PostgreSQL, MariaDB and Althing'
 start_servers
 postgres_sql 'CREATE TABLE account (balance int); INSERT INTO account VALUES (100)'
 mariadb_sql 'CREATE DATABASE bank; CREATE TABLE bank.account (balance int); INSERT INTO bank.account VALUES (0)'
-"$althing" keyspace create system
 "$althing" resource add checking "postgres://postgres@127.0.0.1:$postgres_port/postgres"
 "$althing" resource add savings "mariadb://root@127.0.0.1:$mariadb_port/bank"
 

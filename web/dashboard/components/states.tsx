@@ -68,8 +68,8 @@ export function Empty({ icon, title, command, children }: EmptyProps) {
 export function Problem({ error }: { error: ApiError }) {
   if (error.code === "no_system_keyspace") {
     return (
-      <Empty icon="cluster" title="Not set up yet" command={althing("keyspace create system")}>
-        This service keeps its records in the keyspace “system”. An administrator creates it once:
+      <Empty icon="cluster" title="Not used yet" command={althing("keyspace create system")}>
+        The first client of this service creates the keyspace “system” for its records. To create it now:
       </Empty>
     );
   }

@@ -37,7 +37,7 @@ test("what an empty page says to type fills it", async () => {
   await see(keyList(page), "greeting");
 
   await goTo(page, "Transactions");
-  await see(page, "Not set up yet");
+  await see(page, "Not used yet");
   await runSuggestion();
   await see(page, "No recent transactions");
   await screenshot(page, "empty-transactions");

@@ -116,9 +116,15 @@ impl Dtm {
     where
         F: Future<Output = Reply> + Send + 'static,
     {
-        let answer = move |dtm, caller, request: Request<Body>| async move {
+        let is_fallback = methods == Methods::Fallback;
+        let answer = move |dtm: Arc<Dtm>, caller, request: Request<Body>| async move {
             let (head, body) = request.into_parts();
-            let result = async { reply(Call::new(dtm, caller, Request::from_parts(head, ()))?, body).await };
+            let result = async {
+                if !is_fallback && !is_link_or_image(&head.headers) {
+                    dtm.host.provide_system(&head.headers).await?;
+                }
+                reply(Call::new(dtm, caller, Request::from_parts(head, ()))?, body).await
+            };
             Ok(result.await.map_or_else(error_response, |value| json::ok(&value)))
         };
         Route::new(methods, &format!("{PREFIX}{name}"), ACCESS, None, handler(self, answer))

@@ -54,7 +54,9 @@ impl Coordinator {
     /// The API. The leader checks the caller's rights again, since the fallbacks and members of older versions pass on any user's
     /// request. It also answers a trailing slash, a wrong method and an unknown path.
     pub fn routes(self: &Arc<Self>) -> Vec<Route> {
-        let answer = || handler(self, Coordinator::answer);
+        let answer = || handler(self, Coordinator::provide_and_answer);
+        // Neither the list of open work nor a wrong path asks for the keyspace `system`.
+        let answer_only = || handler(self, Coordinator::answer);
         let route = |method, path: &str, access, operation| {
             Route::new(Methods::One(method), &format!("{PREFIX}{path}"), access, Some(operation), answer())
         };
@@ -62,7 +64,7 @@ impl Coordinator {
             let path = format!("{PREFIX}subscriptions{rest}");
             Route::new(Methods::One(method), &path, Access::Write("sagas"), Some(operation), answer())
         };
-        let [transactions, deliveries] = work::WORK.map(|source| source.route(answer()));
+        let [transactions, deliveries] = work::WORK.map(|source| source.route(answer_only()));
         vec![
             transactions,
             deliveries,
@@ -93,8 +95,8 @@ impl Coordinator {
             route(Method::DELETE, "resources/{name}", Access::Root, openapi::remove_resource()),
             route(Method::POST, "resources/{name}/grant", Access::Root, openapi::grant_resource()),
             route(Method::POST, "resources/{name}/revoke", Access::Root, openapi::revoke_resource()),
-            Route::fallback(&format!("{PREFIX}transactions"), Access::User, answer()),
-            Route::fallback(&format!("{PREFIX}resources"), Access::User, answer()),
+            Route::fallback(&format!("{PREFIX}transactions"), Access::User, answer_only()),
+            Route::fallback(&format!("{PREFIX}resources"), Access::User, answer_only()),
         ]
     }
 
@@ -127,6 +129,11 @@ impl Coordinator {
             }
             Some(term) => Ok(term),
         }
+    }
+
+    async fn provide_and_answer(self: Arc<Self>, identity: Identity, request: Request<Body>) -> Outcome {
+        self.leader.host.provide_system(request.headers()).await?;
+        self.answer(identity, request).await
     }
 
     async fn answer(self: Arc<Self>, identity: Identity, request: Request<Body>) -> Outcome {

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use config::Config;
 use etcd_store::Handle;
-use keyspaces::{ETCD, Keyspace, Keyspaces, RESTORING_OPTION, SYSTEM};
-use service_kit::{Directory, Host, HostSettings, Outbound, StoreLimits};
+use keyspaces::{ETCD, Keyspace, KeyspaceError, Keyspaces, RESTORING_OPTION, SYSTEM};
+use service_kit::{ApiError, Directory, Host, HostSettings, Outbound, StoreLimits};
 use serving::Shutdown;
 use serving::login::{Jwt, Passwords, Tokens};
+use serving::routes::Pending;
 use types::NodeId;
 
 /// What the services get from this member.
@@ -77,6 +78,18 @@ impl Directory for EtcdKeyspaces {
             (!self.0.is_responsive(host), self.0.is_avoided(host), Some(host) != shard.leader)
         });
         Some(hosts)
+    }
+
+    fn provide_system(&self) -> Pending<'_, Result<(), ApiError>> {
+        Box::pin(async move {
+            self.0.provide_system().await.map_err(|error| match error {
+                KeyspaceError::Byzantine
+                | KeyspaceError::NotUpgraded(_)
+                | KeyspaceError::Catalog(_)
+                | KeyspaceError::Invalid(_) => service_kit::no_system(error),
+                _ => ApiError::unavailable(format_args!("the keyspace {SYSTEM:?} is not ready: {error}")),
+            })
+        })
     }
 
     fn quota_bytes(&self, name: &str) -> Option<u64> {

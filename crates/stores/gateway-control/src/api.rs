@@ -77,7 +77,8 @@ impl Api {
     }
 
     /// Lists the routes that the caller may read.
-    async fn list(self: Arc<Self>, caller: Identity, _: Request<Body>) -> Outcome {
+    async fn list(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        self.host.provide_system(request.headers()).await?;
         let (revision, all) = routes::list(&self.host.system()?).await?;
         let may_read = caller.filter_in(Scope::Routes, Verb::Read)?;
         let visible: Vec<_> = all.iter().filter(|(name, _)| may_read(name)).map(|(_, spec)| spec).collect();
@@ -87,16 +88,19 @@ impl Api {
     async fn show(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
         let name = &path_parameter(&request, "name").to_owned();
         may_read(&caller, name)?;
+        self.host.provide_system(request.headers()).await?;
         routes::get(&self.host.system()?, name).await?.as_ref().map(json::ok).ok_or_else(|| no_route(name))
     }
 
     async fn put(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
         let name = path_parameter(&request, "name").to_owned();
+        self.host.provide_system(request.headers()).await?;
         let spec = named(json::read(request.into_body()).await?, &name)?;
         self.apply(&caller, ApplyRequest { routes: vec![spec], remove: Vec::new() }).await
     }
 
     async fn put_many(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        self.host.provide_system(request.headers()).await?;
         self.apply(&caller, json::read(request.into_body()).await?).await
     }
 
@@ -124,6 +128,7 @@ impl Api {
     async fn remove(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
         let name = &path_parameter(&request, "name").to_owned();
         may_write(&caller, name)?;
+        self.host.provide_system(request.headers()).await?;
         let revision = routes::remove(&self.host.system()?, name).await?.ok_or_else(|| no_route(name))?;
         caller.audit(format_args!("deleted the route {name}"));
         Ok(json::ok(&json!({ "revision": revision })))
@@ -131,6 +136,7 @@ impl Api {
 
     async fn feed(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
         trace_spans::quiet();
+        self.host.provide_system(request.headers()).await?;
         let changes = self.local.feed(json::read(request.into_body()).await?).await?;
         // The right may have been revoked during the wait.
         caller.require_in(&Scope::Gateway, Verb::Write, b"")?;

@@ -69,6 +69,7 @@ mod starts;
 mod status;
 mod stored;
 mod survivor;
+mod system;
 mod timeouts;
 mod upgrade;
 mod versions;

@@ -28,7 +28,7 @@ impl Host {
         let version = self.keyspace(DEFAULT)?.reader().cluster_version().map_err(StoreError::from)?;
         if version < BRANCHES_SINCE {
             return Err(ApiError::unavailable(
-                "transactions need the keyspace \"system\": run `althing keyspace create system`",
+                "transactions need the keyspace \"system\", which this member does not have yet",
             ));
         }
         Ok(Branches { store: self.keyspace(keyspace)? })

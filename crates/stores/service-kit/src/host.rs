@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_store::{Handle, MemberInfo};
-use http::StatusCode;
+use http::{HeaderMap, StatusCode};
 use rpc::Rpc;
 use serving::Shutdown;
 use serving::lifecycle::DRAIN_TIMEOUT;
@@ -25,6 +25,9 @@ use crate::{Route, RouteTable};
 pub const DEFAULT: &str = "default";
 /// The keyspace that holds the services' own rows.
 pub const SYSTEM: &str = "system";
+
+/// The dashboard sends it with each request.
+const DASHBOARD_HEADER: &str = "althing-same-origin";
 
 /// How often a worker looks whether `system` has been created, or its replica has failed.
 const SYSTEM_CHECK_EVERY: Duration = Duration::from_millis(200);
@@ -51,6 +54,11 @@ pub trait Directory: Send + Sync + 'static {
     /// The members that serve an etcd keyspace that runs on some members only, in the order in which to ask them. `None` for any other name.
     fn hosts(&self, _name: &str) -> Option<Vec<NodeId>> {
         None
+    }
+
+    /// Creates `system` unless it exists, or this cluster gets it from elsewhere.
+    fn provide_system(&self) -> Pending<'_, Result<(), ApiError>> {
+        Box::pin(std::future::ready(Ok(())))
     }
 
     /// The keyspace's own quota in bytes, if it has one.
@@ -160,12 +168,24 @@ impl Host {
     pub fn system(&self) -> Result<Store, ApiError> {
         self.find(SYSTEM).ok_or_else(|| match self.starting(SYSTEM) {
             Some(unavailable) => unavailable,
-            None => ApiError::new(
-                StatusCode::PRECONDITION_FAILED,
-                "no_system_keyspace",
-                "this service needs the keyspace \"system\": run `althing keyspace create system`",
-            ),
+            None => no_system("no client has used a service that needs it"),
         })
+    }
+
+    /// Creates `system` if the cluster lacks it, for a request with these `headers` that needs it and has been admitted. Looking at the
+    /// dashboard does not count: a cluster that is used only as etcd stays as it is.
+    ///
+    /// # Errors
+    /// It cannot be created now. The request has had no effect.
+    pub async fn provide_system(&self, headers: &HeaderMap) -> Result<(), ApiError> {
+        // A member that is catching up cannot know, and `system` tells the client so.
+        if self.0.directory.find(SYSTEM).is_some()
+            || headers.contains_key(DASHBOARD_HEADER)
+            || self.0.default.handle().waiting().is_some()
+        {
+            return Ok(());
+        }
+        self.0.directory.provide_system().await
     }
 
     /// Runs `work` on this member's replica of `system`. If that fails, drops the work and runs it on the restarted replica.
@@ -330,4 +350,10 @@ impl Host {
         is_starting
             .then(|| ApiError::unavailable(format_args!("keyspace {name:?} is starting on this member")))
     }
+}
+
+/// The refusal of a service whose cluster has no keyspace `system`, for the reason `why`.
+pub fn no_system(why: impl std::fmt::Display) -> ApiError {
+    let message = format!("the cluster has no keyspace {SYSTEM:?}: {why}");
+    ApiError::new(StatusCode::PRECONDITION_FAILED, "no_system_keyspace", message)
 }

@@ -46,7 +46,7 @@ pub use error::{ApiError, StoreError};
 pub use etcd_machine::{BACKUP_ROLE, MIRROR_ROLE, MONITORING_ROLE};
 pub use etcd_store::{LeaseTimes, MemberInfo};
 pub use go_duration::go_duration;
-pub use host::{DEFAULT, Departure, Directory, Host, HostSettings, SYSTEM};
+pub use host::{DEFAULT, Departure, Directory, Host, HostSettings, SYSTEM, no_system};
 pub use import::Importer;
 pub use node::Feature;
 pub use node::cluster_time;

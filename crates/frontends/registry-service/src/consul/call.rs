@@ -69,8 +69,15 @@ pub(crate) fn call_route<C: Caller>(
     render: fn(ApiError) -> Response<Body>,
     answer: impl for<'c> Fn(&'c Call<'c>) -> Pending<'c, Reply> + Copy + Send + Sync + 'static,
 ) -> Route<C> {
+    let needs_system = methods != Methods::Fallback;
     let serve = move |registry: Arc<Registry>, caller: C, request| async move {
-        let reply = async { answer(&Call::read(&registry, caller.identity(), request).await?).await };
+        let reply = async {
+            let call = Call::read(&registry, caller.identity(), request).await?;
+            if needs_system && let Backend::Member(host) = &registry.backend {
+                host.provide_system(call.head.headers()).await?;
+            }
+            answer(&call).await
+        };
         let adjust = |error| if registry.names().is_strict { with_consuls_status(error) } else { error };
         Ok(reply.await.map_err(adjust).unwrap_or_else(render))
     };

@@ -87,7 +87,7 @@ impl KeyspaceRoutes {
 
     async fn create(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
         let spec = self.spec(json::read(request.into_body()).await?)?;
-        let created = self.keyspaces.create(&spec).await.map_err(refusal)?;
+        let created = self.keyspaces.create_or_adopt(&spec).await.map_err(refusal)?;
         caller.audit(format_args!("created the keyspace {}", spec.name));
         Ok(json::response(StatusCode::CREATED, &self.describe(&self.keyspaces.catalog(), &created.keyspace)))
     }
