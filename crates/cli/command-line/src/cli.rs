@@ -79,7 +79,7 @@ pub enum Command {
     /// Register, deregister and list the instances of services
     #[command(subcommand)]
     Service(service::ServiceCommand),
-    /// Show the status of each endpoint
+    /// Show each endpoint's version, leader and size
     Status(client::status::StatusArgs),
     /// etcdctl's spelling of `althing status`
     #[command(hide = true)]

@@ -134,8 +134,8 @@ pub enum SnapshotCommand {
         /// Save every keyspace, and how it was created
         #[arg(long)]
         all: bool,
-        /// Save a ZooKeeper keyspace as a dataDir that ZooKeeper itself starts from
-        #[arg(long, value_parser = ["zookeeper"], conflicts_with_all = ["all", "data_dir", "encryption_key_file"])]
+        /// Export the keyspace for that system itself, unencrypted: etcd's snapshot, Redis' RDB file or ZooKeeper's dataDir
+        #[arg(long, value_parser = ["etcd", "redis", "zookeeper"], conflicts_with_all = ["all", "data_dir", "encryption_key_file"])]
         format: Option<String>,
         /// Read the data directory of a stopped member, not a running cluster; repeat it for several members
         #[arg(long, value_name = "DIR")]
@@ -190,9 +190,10 @@ pub async fn run_snapshot(client: &Client, command: &SnapshotCommand) -> Outcome
             Err(Failure::new("snapshot save writes only local files")
                 .next("members write to S3 with --backup-to"))
         }
-        SnapshotCommand::Save { file, format: Some(_), .. } => {
-            migrate::export_to_zookeeper(client, file).await
-        }
+        SnapshotCommand::Save { file, format: Some(format), .. } => match format.as_str() {
+            "zookeeper" => migrate::export_to_zookeeper(client, file).await,
+            model => backup_files::export(migrate::FORMATS, client, file, model).await,
+        },
         SnapshotCommand::Save { file, all, data_dir, key_file, .. } if !data_dir.is_empty() => {
             let (keys, parent) = (key_file.keys()?, file.parent().unwrap_or(file));
             let members = StoppedMembers::open(

@@ -19,4 +19,4 @@ mod source;
 
 pub use eventual::EventualFormat;
 pub use generic::GenericFormat;
-pub use save::{save, save_all, save_from};
+pub use save::{export, save, save_all, save_from};

@@ -85,16 +85,50 @@ pub fn save<'a>(
     path: &'a Path,
     keys: Option<&'a Keyring>,
 ) -> LocalBoxFuture<'a, Outcome> {
+    Box::pin(async move { save_keyspace(formats, client, path, keys, Purpose::Backup).await })
+}
+
+/// Saves the client's keyspace for the system that its `model` is named after, which reads neither encrypted files nor other keyspaces.
+///
+/// # Errors
+/// As for [`save`], or the keyspace has another model.
+pub fn export<'a>(
+    formats: Formats,
+    client: &'a Client,
+    path: &'a Path,
+    model: &'a str,
+) -> LocalBoxFuture<'a, Outcome> {
     Box::pin(async move {
-        if let Some(cluster) = exporting_cluster(client).await? {
-            return save_from(formats, client, &cluster, path, keys).await;
+        if formats.of_keyspace(client).await?.model() != Some(model) {
+            let name = client.keyspace().unwrap_or(DEFAULT);
+            return Err(Failure::new(format_args!("keyspace {name} does not have the model {model}"))
+                .next("name another with --keyspace; `althing keyspace list` shows their models"));
         }
-        let file = formats.of_keyspace(client).await?.save(client, path, keys).await?;
-        if client.keyspace().is_none() {
-            warn_of_omissions(client).await;
-        }
-        file.report(client, &path.display().to_string(), None)
+        save_keyspace(formats, client, path, None, Purpose::Export).await
     })
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Backup,
+    Export,
+}
+
+async fn save_keyspace(
+    formats: Formats,
+    client: &Client,
+    path: &Path,
+    keys: Option<&Keyring>,
+    purpose: Purpose,
+) -> Outcome {
+    if let Some(cluster) = exporting_cluster(client).await? {
+        return save_from(formats, client, &cluster, path, keys).await;
+    }
+    let file = formats.of_keyspace(client).await?.save(client, path, keys).await?;
+    if client.keyspace().is_none() {
+        warn_of_omissions(client, purpose).await;
+    }
+    file.report(client, &path.display().to_string(), None)
 }
 
 /// `None` if the keyspace is saved by its model's own API. For `default` that is etcd's, as with `etcdctl`, unless the login needs a
@@ -113,7 +147,7 @@ async fn exporting_cluster(client: &Client) -> Result<Option<Cluster>, Failure> 
 }
 
 /// For a file of `default` that etcd's API has given.
-async fn warn_of_omissions(client: &Client) {
+async fn warn_of_omissions(client: &Client, purpose: Purpose) {
     let cluster = match tokio::time::timeout(HINT_TIMEOUT, Cluster::open(client)).await {
         Ok(Ok(cluster)) => cluster,
         // etcd lists no keyspaces.
@@ -126,7 +160,7 @@ async fn warn_of_omissions(client: &Client) {
     if !manifest.gaps().is_empty() {
         output::warning("this file may lack writes: the member has no quorum, or a restore is unfinished");
     }
-    if manifest.keyspaces.len() > 1 {
+    if purpose == Purpose::Backup && manifest.keyspaces.len() > 1 {
         output::warning("this file holds one keyspace, and the cluster has several: --all saves them all");
     }
 }

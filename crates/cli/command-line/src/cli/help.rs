@@ -13,7 +13,7 @@ pub const GROUPS: &[(&str, &[&str])] = &[
     ("Locks and elections", &["lock", "locks", "elect"]),
     ("Distributed transactions", &["tx", "saga", "resource", "subscription"]),
     ("Services and routes", &["service", "route"]),
-    ("Monitoring", &["status", "doctor", "work", "trace", "anomaly", "alarm"]),
+    ("Monitoring", &["doctor", "work", "trace", "anomaly", "status", "alarm"]),
     (
         "Cluster",
         &["members", "keyspace", "automation", "mirror", "move-leader", "upgrade", "compact", "defrag"],
@@ -30,15 +30,36 @@ pub const GROUPS: &[(&str, &[&str])] = &[
 /// One command line each. A command shows those that start with its name.
 const EXAMPLES: &str = include_str!("examples.txt");
 
-const FIRST_STEPS: &str = "Examples:
-  althing dev                   Start a local cluster
-  althing put greeting hello    Write a key, from another terminal
-  althing help get              Show a command's options, such as --endpoints, and examples";
+/// Heads `althing --help`. Where several commands can do a job, this names the one that the manual teaches.
+const JOBS: &[(&str, &[&str])] = &[
+    ("Start a local cluster", &["dev"]),
+    ("Find out what is wrong", &["doctor"]),
+    ("Find a slow command", &["trace list --min-duration 250ms"]),
+    ("Mend stuck locks and work", &["work"]),
+    ("Check before a restart", &["members can-stop NAME --wait 10m"]),
+    ("Change a setting", &["init --set KEY=VALUE", "deploy --restart"]),
+    ("Replace a dead member", &["members replace NAME --peer-urls URL"]),
+    ("Take a backup", &["snapshot save --all DIR"]),
+    ("Point-in-time recovery", &["snapshot events SOURCE", "snapshot restore SOURCE --at TIME"]),
+    ("Fail over to a mirror", &["mirror promote"]),
+];
 
-/// Replaces clap's flat list of commands with [`GROUPS`].
+const MORE_HELP: &str =
+    "`althing help COMMAND` shows a command's options, such as --endpoints, and examples.";
+
+/// Replaces clap's flat list of commands with [`JOBS`] and [`GROUPS`].
 pub fn group(root: Command) -> Command {
     let (header, literal) = (*root.get_styles().get_header(), *root.get_styles().get_literal());
-    let mut lines = vec![format!("{header}Commands:{header:#}")];
+    let mut lines = vec![format!("{header}Common jobs:{header:#}")];
+    for (job, steps) in JOBS {
+        let labels = std::iter::once(*job).chain(std::iter::repeat("  and then"));
+        lines.extend(
+            labels
+                .zip(*steps)
+                .map(|(label, step)| format!("  {label:<27}{literal}althing {step}{literal:#}")),
+        );
+    }
+    lines.push(format!("\n{header}Commands:{header:#}"));
     for (heading, names) in GROUPS {
         // The separator has a space, because scripts read the list up to the first empty line.
         lines.push(format!(" \n {header}{heading}{header:#}"));
@@ -47,7 +68,7 @@ pub fn group(root: Command) -> Command {
         }));
     }
     let commands = lines.join("\n");
-    root.after_help(FIRST_STEPS).help_template(format!(
+    root.after_help(MORE_HELP).help_template(format!(
         "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{commands}\n\n{header}Options:{header:#}\n{{options}}{{after-help}}"
     ))
 }
@@ -114,7 +135,11 @@ mod tests {
     #[test]
     fn every_example_is_a_valid_command_line() {
         let mut root = command();
-        for line in EXAMPLES.lines() {
+        let steps = JOBS.iter().flat_map(|(_, steps)| *steps);
+        let jobs = steps.map(|step| {
+            format!("althing {step}").replace("TIME", "2027-01-31T12:00:00Z").replace("URL", "http://n2:2380")
+        });
+        for line in EXAMPLES.lines().map(str::to_owned).chain(jobs) {
             let line = line.split(['<', '>']).next().unwrap().replace("\"$ID\"", "id");
             let parts = line.split('\'').zip([false, true].into_iter().cycle());
             let words =

@@ -62,7 +62,7 @@ async fn campaign(
     show::confirm(
         &client.current(),
         fields,
-        format_args!("elected in {}, fencing number {}; Ctrl-C resigns", args.name, held.revision),
+        format_args!("elected in {}, fencing token {}; Ctrl-C resigns", args.name, held.revision),
     )?;
     tokio::select! {
         biased;

@@ -131,16 +131,21 @@ async fn list(client: &Client) -> Outcome {
         };
         return output::json(&json!({ "members": members.iter().map(with_load).collect::<Vec<_>>() }));
     }
-    let more: &[&str] = if placement.is_some() { &["zone", "state", "replicas", "leaders"] } else { &[] };
+    // The last two count only placed shards. Without any, they would say that no member holds anything.
+    let more: &[&str] = match &placement {
+        Some(placement) if placement.members.iter().any(|load| load.replicas > 0) => {
+            &["zone", "state", "replicas", "leaders"]
+        }
+        Some(_) => &["zone", "state"],
+        None => &[],
+    };
     let mut rows = Table::new(&[&["id", "name", "role"], more, &["peers", "clients"]].concat());
     for member in &members {
         let name = if member.name.is_empty() { "(not started)" } else { &member.name };
         let role = if member.is_learner { Role::Learner } else { Role::Voter };
         let role = load(member).map_or(role, |load| load.role);
         let mut row = vec![id(member), name.to_owned(), role.word().to_owned()];
-        if placement.is_some() {
-            row.extend(load(member).map(load_cells).unwrap_or_default());
-        }
+        row.extend(load(member).map(load_cells).unwrap_or_default().into_iter().take(more.len()));
         row.extend([member.peer_urls.join(","), member.client_urls.join(",")]);
         rows.add_row(row);
     }
@@ -170,7 +175,7 @@ async fn add(client: &Client, name: &str, peer_urls: &[String], is_learner: bool
     }
     let [name, urls, cluster] = [name, &added.peer_urls.join(","), &cluster].map(shell_word);
     output::line(format_args!(
-        "added {}; start it with an empty data directory:\n  althing serve --name {name} --initial-cluster-state existing \
+        "added {}; start it with an empty data directory, by its configuration file, as a pod, or with:\n  althing serve --name {name} --initial-cluster-state existing \
          --initial-advertise-peer-urls {urls} --listen-peer-urls {urls} --initial-cluster {cluster}",
         id(&added)
     ))

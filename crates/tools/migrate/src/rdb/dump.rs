@@ -71,9 +71,8 @@ impl Totals {
             }
             return output::json(&fields);
         }
-        output::line(format_args!(
-            "{what}: {keys} keys and {libraries} function libraries; {expired} more keys have expired"
-        ))?;
+        let omitted = if expired > 0 { format!("; {expired} more keys have expired") } else { String::new() };
+        output::line(format_args!("{what}: {}{omitted}", super::describe_contents(keys, libraries)))?;
         if !is_verified {
             output::line("unverified: the file has no checksum, so damage to its values cannot be detected")?;
         }

@@ -133,8 +133,8 @@ async fn report_finished(client: &Client) -> Outcome {
         return output::json(&serde_json::json!({ "keys": contents.keys, "libraries": contents.libraries }));
     }
     output::line(format_args!(
-        "imported: {} keys and {} function libraries; the keyspace takes writes",
-        contents.keys, contents.libraries
+        "imported: {}; the keyspace takes writes",
+        super::describe_contents(contents.keys, contents.libraries)
     ))
 }
 

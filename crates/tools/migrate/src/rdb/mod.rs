@@ -80,7 +80,16 @@ impl target::Contents for Contents {
 
     fn describe(&self) -> Option<String> {
         let Contents { keys, libraries, .. } = *self;
-        (keys > 0 || libraries > 0).then(|| format!("{keys} keys and {libraries} function libraries"))
+        (keys > 0 || libraries > 0).then(|| describe_contents(keys, libraries))
+    }
+}
+
+/// Few keyspaces have functions, so they are named only if there are any.
+fn describe_contents(keys: usize, libraries: usize) -> String {
+    match libraries {
+        0 => format!("{keys} keys"),
+        1 => format!("{keys} keys and 1 function library"),
+        _ => format!("{keys} keys and {libraries} function libraries"),
     }
 }
 

@@ -29,7 +29,7 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Held<'h> {
     pub name: &'h str,
     pub key: String,
-    /// Its fencing number: the revision at which it was queued up for.
+    /// Its fencing token: the revision at which it was queued up for.
     pub revision: i64,
     pub lease: i64,
     pub renewal: Renewal,
@@ -50,7 +50,7 @@ pub async fn hold(
     confirm(
         &client.current(),
         fields,
-        format_args!("holding {name}, fencing number {revision}; Ctrl-C releases it"),
+        format_args!("holding {name}, fencing token {revision}; Ctrl-C releases it"),
     )?;
     tokio::select! {
         _ = stop => Ok(ExitCode::SUCCESS),

@@ -1,7 +1,7 @@
 //! `althing lock NAME -- COMMAND` runs a command while holding a lock; `althing locks` lists and breaks locks.
 //!
 //! A lock alone does not stop a holder that was paused for longer than its lease: whatever the command writes to
-//! should refuse writes with a lower fencing number than it has seen. The command finds its number in
+//! should refuse writes with a lower fencing token than it has seen. The command finds its token in
 //! `ALTHING_LOCK_REVISION`: it grows with every holder.
 
 mod api;

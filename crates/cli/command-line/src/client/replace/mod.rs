@@ -190,7 +190,7 @@ fn print_start_command(client: &Client, id: u64, wanted: &Wanted, present: &[Pre
     let contacts = Vec::from_iter(contacts).join(",");
     let [name, urls, join] = [&wanted.name, &wanted.peer_urls.join(","), &contacts].map(shell_word);
     let lines = format!(
-        "added {id:x}; start it with an empty data directory, by its configuration file or with:\n  \
+        "added {id:x}; start it with an empty data directory, by its configuration file, as a pod, or with:\n  \
          althing serve --name {name} --listen-peer-urls {urls} --join {join}"
     );
     print(client, json!({ "added": format!("{id:x}"), "join": contacts }), &lines)
