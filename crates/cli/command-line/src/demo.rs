@@ -1,4 +1,4 @@
-//! The argument of `althing demo`. The crates `lab` and `dev-cluster` do the work.
+//! The arguments of `althing demo`. The crates `lab` and `dev-cluster` do the work.
 
 use clap::Args;
 use report::failure::{Failure, Outcome};
@@ -14,15 +14,23 @@ const USAGE: u8 = 2;
 pub struct DemoArgs {
     /// The idea to show, such as paxos, 2pc or failover [default: list them]
     topic: Option<String>,
+    /// Play it with other random choices; the same seed gives the same output [default: the topic's own]
+    #[arg(long, value_name = "N", requires = "topic")]
+    seed: Option<u64>,
 }
 
 pub fn run(args: &DemoArgs) -> Outcome {
     let Some(topic) = args.topic.as_deref().map(str::to_lowercase) else { return list() };
     if topic == FAILOVER {
+        if args.seed.is_some() {
+            return Err(Failure::new("failover runs real members, so it has no seed")
+                .next("althing demo raft --seed N simulates a failover")
+                .exit_code(USAGE));
+        }
         return dev_cluster::show_failover();
     }
-    match lab::Guide::all().iter().find(|guide| guide.is_about(&topic)) {
-        Some(guide) => lab::show(guide),
+    match lab::Topic::all().into_iter().find(|known| known.names().contains(&topic.as_str())) {
+        Some(known) => known.show(args.seed),
         None => Err(Failure::new(format_args!("there is no demo of {topic:?}"))
             .next("althing demo lists the topics")
             .exit_code(USAGE)),
@@ -32,8 +40,8 @@ pub fn run(args: &DemoArgs) -> Outcome {
 fn list() -> Outcome {
     let mut table = Table::new(&["TOPIC", "WHAT IT SHOWS"]);
     table.add_row([FAILOVER, "Three real members lose their leader, and count the writes that survive"]);
-    for guide in lab::Guide::all() {
-        table.add_row([guide.topic, guide.summary]);
+    for topic in lab::Topic::all() {
+        table.add_row([topic.names()[0], topic.summary()]);
     }
     output::line(table)?;
     output::line("\nRun one with `althing demo TOPIC`. It needs no cluster, and leaves nothing behind.")

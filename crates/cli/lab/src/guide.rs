@@ -35,6 +35,9 @@ pub struct Guide {
     /// The invariant that the first protocol is shown to violate.
     pub(crate) violates: Option<String>,
     pub(crate) steps: Vec<Step>,
+    /// The seed that the steps tell of, if `flags` has another.
+    #[serde(skip)]
+    pub(crate) written_for: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -87,9 +90,12 @@ impl Guide {
         FILES.into_iter().flat_map(parse).collect()
     }
 
-    /// Whether this is one of its names.
-    pub fn is_about(&self, topic: &str) -> bool {
-        self.names().any(|name| name == topic)
+    /// The same guide, to be run with `seed` if one is given.
+    pub(crate) fn with_seed(mut self, seed: Option<u64>) -> Guide {
+        if let Some(seed) = seed.map(|seed| seed.to_string()) {
+            self.written_for = self.flags.insert("seed".to_owned(), seed.clone()).filter(|own| *own != seed);
+        }
+        self
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &String> {

@@ -35,8 +35,7 @@ use tokio::net::{TcpListener, TcpStream};
 use routes::Lab;
 use simulator::Simulator;
 
-pub use demo::show;
-pub use guide::Guide;
+pub use demo::Topic;
 
 const PORT: u16 = 2370;
 /// The pause after a failed `accept`, which usually means that file descriptors have run out.

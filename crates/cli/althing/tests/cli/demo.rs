@@ -14,6 +14,16 @@ fn topics_are_listed_and_found() {
 }
 
 #[test]
+fn a_seed_chooses_the_run() {
+    for topic in ["balancing", "caches"] {
+        let with = |seed| stdout_of(&["demo", topic, "--seed", seed]);
+        assert_eq!(with("1"), stdout_of(&["demo", topic]));
+        assert_ne!(with("1"), with("2"));
+    }
+    assert!(failure_of(&["demo", "failover", "--seed", "2"]).contains("real members"));
+}
+
+#[test]
 fn a_failover_loses_no_write_and_leaves_no_member() {
     // The members inherit descriptor 3, so the output ends only once all of them have.
     let (mut reader, writer) = UnixStream::pair().unwrap();

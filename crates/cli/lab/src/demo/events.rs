@@ -9,17 +9,20 @@ use super::run::{Run, field, is_extension, node_name, number, siblings, time};
 use crate::guide::Excerpt;
 
 /// The lines that an excerpt asks for, up to `until` seconds.
-pub fn select(run: &Run, excerpt: &Excerpt, until: f64) -> Result<Vec<Line>, Failure> {
+pub fn select(run: &Run, excerpt: &Excerpt, until: f64) -> Vec<Line> {
     let events = run.until(time(until)).iter().filter(|event| event.at >= time(excerpt.from));
     let lines = events.filter_map(|event| Some(Line { at: Some(event.at), ..describe(run, event)? }));
-    let lines: Vec<Line> =
-        lines.filter(|line| excerpt.events.iter().any(|part| line.contains(part))).collect();
+    lines.filter(|line| excerpt.events.iter().any(|part| line.contains(part))).collect()
+}
+
+/// Fails unless the selected `lines` have every event that the excerpt asks for.
+pub fn check(run: &Run, excerpt: &Excerpt, until: f64, lines: &[Line]) -> Result<(), Failure> {
     match excerpt.events.iter().find(|part| !lines.iter().any(|line| line.contains(part))) {
         Some(part) => Err(Failure::new(format_args!(
             "the guide tells of {part:?} before {until} s, but the run of {} has no such event",
             run.protocol
         ))),
-        None => Ok(lines),
+        None => Ok(()),
     }
 }
 

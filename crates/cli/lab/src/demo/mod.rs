@@ -6,8 +6,11 @@
 //! ```
 //!
 //! **Invariant:** a guide only selects lines. Their values, and the verdict, come from the trace.
+//!
+//! A topic that needs no simulated cluster has a [`component`] instead of a guide.
 
 mod balancing;
+mod component;
 mod events;
 mod line;
 mod log;
@@ -27,26 +30,66 @@ use report::output;
 use sim_cli::traced::Subject;
 
 use crate::guide::{Guide, Step, View};
+use component::Component;
 use run::Run;
 
 /// In characters.
 const WIDTH: usize = 100;
 const INDENT: &str = "   ";
 
-/// A guide, played.
+/// A topic, played.
 struct Demo {
     text: String,
     is_as_expected: bool,
 }
 
-/// Plays a guide and prints it. Succeeds if its runs end as the guide expects.
-///
-/// # Errors
-/// A run lacks something that the guide tells of.
-pub fn show(guide: &Guide) -> Outcome {
-    let demo = play(guide, &|_| {})?;
-    output::line(demo.text)?;
-    Ok(if demo.is_as_expected { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+/// Something that `althing demo` can show.
+pub struct Topic(Source);
+
+enum Source {
+    Guide(Box<Guide>),
+    Component(&'static Component),
+}
+
+impl Topic {
+    /// Every topic, in the order in which to read them.
+    pub fn all() -> Vec<Topic> {
+        let guides = Guide::all().into_iter().map(Box::new).map(Source::Guide);
+        guides.chain(component::ALL.iter().map(Source::Component)).map(Topic).collect()
+    }
+
+    /// Its name, and then its aliases.
+    pub fn names(&self) -> Vec<&str> {
+        match &self.0 {
+            Source::Guide(guide) => guide.names().map(String::as_str).collect(),
+            Source::Component(component) => component.names.to_vec(),
+        }
+    }
+
+    /// The idea in one line.
+    pub fn summary(&self) -> &str {
+        match &self.0 {
+            Source::Guide(guide) => &guide.summary,
+            Source::Component(component) => component.summary,
+        }
+    }
+
+    /// Plays it with `seed`, or else with its own, and prints it. Succeeds unless it shows a bug.
+    ///
+    /// # Errors
+    /// A run with the guide's own seed lacks something that the guide tells of.
+    pub fn show(self, seed: Option<u64>) -> Outcome {
+        let demo = self.play(seed)?;
+        output::line(demo.text)?;
+        Ok(if demo.is_as_expected { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+
+    fn play(self, seed: Option<u64>) -> Result<Demo, Failure> {
+        match self.0 {
+            Source::Guide(guide) => play(&guide.with_seed(seed), &|_| {}),
+            Source::Component(component) => Ok(component.play(seed)),
+        }
+    }
 }
 
 /// `adjust` may change the options of each run.
@@ -62,15 +105,25 @@ fn play(guide: &Guide, adjust: &dyn Fn(&mut Subject)) -> Result<Demo, Failure> {
 
     let failed = steps.iter().filter_map(|(_, own)| own.as_ref()).filter(|run| run.violation().is_some());
     let others: Vec<&Run> = second.iter().chain(failed).collect();
-    let is_as_expected = first.violation().map(|event| &*event.name) == guide.violates.as_deref()
+    let violated = first.violation().map(|event| &*event.name);
+    // Another seed may spare a protocol the failure that the guide was written to show.
+    let is_spared = violated.is_none() && guide.written_for.is_some();
+    let is_as_expected = (violated == guide.violates.as_deref() || is_spared)
         && others.iter().all(|run| run.violation().is_none());
 
     let mut paragraphs = vec![format!("{}.\n{}", guide.summary, wrap(&legend(guide, &first), ""))];
+    if let Some(own) = &guide.written_for {
+        let note = format!(
+            "The text tells of the run with seed {own}. These lines are from seed {}, so names, times and events can differ from it.",
+            guide.flags["seed"]
+        );
+        paragraphs.push(wrap(&note, ""));
+    }
     if is_as_expected {
         for (number, (step, own)) in (1..).zip(&steps) {
             paragraphs.push(match own {
-                Some(own) => tell(number, step, own, None)?,
-                None => tell(number, step, &first, second.as_ref())?,
+                Some(own) => tell(guide, number, step, own, None)?,
+                None => tell(guide, number, step, &first, second.as_ref())?,
             });
         }
     } else {
@@ -98,22 +151,40 @@ fn legend(guide: &Guide, run: &Run) -> String {
     }
 }
 
-fn tell(number: usize, step: &Step, first: &Run, second: Option<&Run>) -> Result<String, Failure> {
+fn tell(
+    guide: &Guide,
+    number: usize,
+    step: &Step,
+    first: &Run,
+    second: Option<&Run>,
+) -> Result<String, Failure> {
     let mut rows = Vec::new();
     for (run, excerpt) in [(Some(first), &step.print), (second, &step.versus_print)] {
         let (Some(run), Some(excerpt)) = (run, excerpt) else { continue };
-        let mut lines = events::select(run, excerpt, step.at)?;
+        let mut lines = events::select(run, excerpt, step.at);
+        if guide.written_for.is_none() {
+            events::check(run, excerpt, step.at, &lines)?;
+        }
         if let Some(view) = &excerpt.state {
             lines.extend(state::lines(run, view, run::time(step.at)));
         }
         let label = if second.is_some() { run.protocol.as_str() } else { "" };
         rows.extend(line::merge(lines).iter().map(|line| line.cells(label)));
     }
-    let mut text = wrap(&format!("{number}. {}. {}", step.title, step.text), INDENT);
-    for row in line::align(&rows) {
-        text.push_str(&format!("\n{INDENT}│ {row}"));
+    Ok(paragraph(number, &step.title, &step.text, &rows))
+}
+
+fn paragraph(number: usize, title: &str, text: &str, rows: &[[String; 4]]) -> String {
+    let mut text = wrap(&format!("{number}. {title}. {text}"), INDENT);
+    let lines = if rows.is_empty() {
+        vec!["(nothing of this happened in this run)".to_owned()]
+    } else {
+        line::align(rows)
+    };
+    for line in lines {
+        text.push_str(&format!("\n{INDENT}│ {line}"));
     }
-    Ok(text)
+    text
 }
 
 /// `indent` begins every line but the first.

@@ -8,20 +8,29 @@ const LINES_MAX: usize = 45;
 /// When a snapshot changes, check that the guide's text still describes the lines below it.
 #[test]
 fn every_demo_ends_as_its_guide_expects_and_fits_a_screen() {
-    for guide in Guide::all() {
-        let Demo { text, is_as_expected } = play(&guide, &|_| {}).unwrap();
+    for topic in Topic::all() {
+        let name = topic.names()[0].to_owned();
+        let Demo { text, is_as_expected } = topic.play(None).unwrap();
         assert!(is_as_expected, "{text}");
         assert!(text.lines().count() <= LINES_MAX, "{text}");
         assert!(text.lines().all(|line| line.chars().count() <= WIDTH), "{text}");
-        insta::assert_snapshot!(guide.topic.as_str(), text);
+        insta::assert_snapshot!(name, text);
     }
 }
 
 #[test]
-fn no_two_guides_share_a_name() {
-    let guides = Guide::all();
-    for name in guides.iter().flat_map(Guide::names) {
-        assert_eq!(guides.iter().filter(|guide| guide.is_about(name)).count(), 1, "{name}");
+fn every_demo_plays_with_another_seed() {
+    for topic in Topic::all() {
+        let Demo { text, is_as_expected } = topic.play(Some(u64::MAX)).unwrap();
+        assert!(is_as_expected && text.contains(&u64::MAX.to_string()), "{text}");
+    }
+}
+
+#[test]
+fn no_two_topics_share_a_name() {
+    let topics = Topic::all();
+    for name in topics.iter().flat_map(Topic::names) {
+        assert_eq!(topics.iter().filter(|topic| topic.names().contains(&name)).count(), 1, "{name}");
     }
 }
 
@@ -55,5 +64,5 @@ fn assert_violation(topic: &str, plant: &dyn Fn(&mut Subject)) {
 }
 
 fn guide(topic: &str) -> Guide {
-    Guide::all().into_iter().find(|guide| guide.is_about(topic)).unwrap()
+    Guide::all().into_iter().find(|guide| guide.topic == topic).unwrap()
 }
