@@ -1,8 +1,8 @@
-//! `alerts.md`, from Prometheus' rule file.
+//! `alerts.md`, an index of the alerts, from Prometheus' rule file.
 
 use serde_json::Value;
 
-use super::{Page, prose};
+use super::{Page, anchored, prose, table};
 
 const RULES: &str = include_str!("../../../../../../ops/prometheus/alerts.yaml");
 
@@ -12,17 +12,19 @@ fn the_page_is_current() {
     let text = |value: &Value| value.as_str().unwrap().trim().to_owned();
     let mut blocks = Vec::new();
     for group in file["groups"].as_array().unwrap() {
-        blocks.push(format!("## {}", text(&group["name"])));
-        for rule in group["rules"].as_array().unwrap() {
-            let delay = rule["for"].as_str().map(|delay| format!(", after {delay}")).unwrap_or_default();
-            let annotation = |name: &str| prose(with_placeholders(&text(&rule["annotations"][name])));
-            blocks.extend([
-                format!("### {}", text(&rule["alert"])),
-                format!("**{}**{delay}: {}", text(&rule["labels"]["severity"]), annotation("summary")),
-                annotation("runbook"),
-                format!("```promql\n{}\n```", text(&rule["expr"])),
-            ]);
-        }
+        let rows = group["rules"].as_array().unwrap().iter().map(|rule| {
+            let name = text(&rule["alert"]);
+            let delay = rule["for"].as_str().map(|delay| format!(", {delay}")).unwrap_or_default();
+            [
+                anchored(&name, &name),
+                text(&rule["labels"]["severity"]) + &delay,
+                prose(with_placeholders(&text(&rule["annotations"]["summary"]))),
+            ]
+        });
+        blocks.extend([
+            format!("## {}", text(&group["name"])),
+            table(["alert", "severity, delay", "summary"], rows),
+        ]);
     }
     Page::read("alerts.md").check_or_update(&blocks);
 }

@@ -28,6 +28,9 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("Process", &[""]),
 ];
 
+/// These sections have standard metrics, so they list only the names.
+const NAMES_ONLY: [&str; 2] = ["etcd", "Process"];
+
 /// The labels of families that have no samples on this member.
 const WITHOUT_SAMPLES: &[(&str, &[&str])] = &[
     ("althing_condition", &["keyspace", "name", "severity"]),
@@ -135,8 +138,14 @@ fn blocks(families: &BTreeMap<String, Family>) -> Vec<String> {
     let mut blocks = Vec::new();
     for (heading, prefixes) in SECTIONS {
         let own = families.iter().filter(|(name, _)| prefixes.contains(&longest_prefix(name)));
-        let rows = own.map(|(name, it)| [code([name]), it.kind.clone(), code(&it.labels), prose(&it.help)]);
-        blocks.extend([format!("## {heading}"), table(["metric", "type", "labels", "meaning"], rows)]);
+        let listing = if NAMES_ONLY.contains(heading) {
+            code(own.map(|(name, _)| name))
+        } else {
+            let rows =
+                own.map(|(name, it)| [code([name]), it.kind.clone(), code(&it.labels), prose(&it.help)]);
+            table(["metric", "type", "labels", "meaning"], rows)
+        };
+        blocks.extend([format!("## {heading}"), listing]);
     }
     blocks
 }

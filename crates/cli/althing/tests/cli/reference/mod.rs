@@ -62,6 +62,11 @@ fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [Stri
     lines.join("\n")
 }
 
+/// `text` as code, which a link can address as if `title` were a heading there.
+fn anchored(title: &str, text: &str) -> String {
+    format!("<a id=\"{}\"></a>`{text}`", title.to_lowercase().replace(' ', "-"))
+}
+
 /// Plain text as one line of Markdown. Text in backquotes stays code; flags and URLs become code.
 fn prose(text: impl ToString) -> String {
     let word = |word: &str| {
