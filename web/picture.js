@@ -1,4 +1,5 @@
 // Renews the README's picture: the dashboard of `althing dev --demo`. `cargo xtask picture` runs this.
+// The picture shows real latencies, so take it on an idle machine.
 
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -18,8 +19,9 @@ const browser = await launchBrowser();
 let demo;
 try {
   demo = await startDemo();
-  await sleep(TRAFFIC_MS);
   const { page } = await openDashboard(browser, demo.url, { viewport: { ...WIDE, height: HEIGHT } });
+  // The small curves in the table begin when the page opens.
+  await sleep(TRAFFIC_MS);
   await see(page, "All clear");
   await page.locator("canvas").first().waitFor();
   await page.screenshot({ path: FILE });
