@@ -15,7 +15,7 @@ use crate::history::{Announcement, Claim, Position};
 
 /// A process that answers no probe for this long has lost its place. It is long enough for a busy machine, and a frozen process holds
 /// its successor up no longer than an election would.
-const SILENCE: Duration = Duration::from_millis(1500);
+pub(crate) const SILENCE: Duration = Duration::from_millis(1500);
 
 /// Time alone would also pass while this member is paused, and a single probe can be lost.
 const PROBES_MIN: u32 = 4;
@@ -34,7 +34,12 @@ pub struct Peer {
     claim: Claim,
     /// The process that the log names.
     recorded: Option<u64>,
-    challenges: Vec<Challenge>,
+    /// Whether the followed process is the one that an earlier run has stored.
+    is_restored: bool,
+    /// The processes that wait to learn whether their rival is alive.
+    challenges: Vec<Inquiry>,
+    /// Those that wait to learn whether they follow a copy of a live process.
+    suspects: Vec<Inquiry>,
 }
 
 /// The part of a [`Peer`] that is worth keeping across restarts. An outdated one only detects less.
@@ -43,13 +48,13 @@ pub struct PeerRecord {
     followed: Option<Announcement>,
     /// What the followed process has acknowledged, ascending by group.
     acknowledged: Vec<Position>,
-    /// The processes that ran beside a live one, newest first. They stay refused while the member restarts.
+    /// The processes that ran beside a live one or followed a copy of one, newest first. They stay refused while the member restarts.
     refused: Vec<u64>,
 }
 
-/// A process that waits to learn whether its rival is alive.
+/// The probes that are sent on account of a new process.
 #[derive(Clone, Copy, Debug)]
-struct Challenge {
+pub(crate) struct Inquiry {
     process: u64,
     since: Time,
     probes: u32,
@@ -73,10 +78,12 @@ pub enum Admission {
     Known,
     /// It is followed from now on. The driver ends all connections of other processes.
     Replaces,
-    /// The driver sends the rival a probe, and the new process asks again.
+    /// The driver probes its peers, and the new process asks again.
     Undecided,
     /// It runs beside the member.
     SecondProcess,
+    /// It follows a copy of a process that is alive. From now on it is refused like a second process.
+    PartOfCopy,
     /// It must learn that its disk is old, and start again.
     OldDisk,
 }
@@ -84,31 +91,37 @@ pub enum Admission {
 impl Peer {
     /// Goes on from what an earlier run has stored.
     pub fn restored(record: PeerRecord) -> Peer {
-        Peer { record, ..Peer::default() }
+        Peer { record, is_restored: true, ..Peer::default() }
     }
 
-    /// Judges a process that has announced itself, and returns what to tell it about its predecessors.
+    /// Judges a process by the other processes of its member. Returns `None` if it is new, and none of them keeps it out.
+    pub(crate) fn contest(
+        &mut self,
+        now: Time,
+        process: u64,
+        rival: Option<Rival>,
+    ) -> Option<(Admission, Claim)> {
+        if self.followed().is_some_and(|followed| followed.process == process) {
+            return Some((Admission::Known, self.claim.clone()));
+        }
+        if self.has_refused(process) {
+            return Some((Admission::SecondProcess, Claim::default()));
+        }
+        // After the loss of a machine its connections to us stay open, but ours to it end at the next write.
+        let rival = rival.filter(|rival| rival.is_reached || rival.connected_for < JUST_CONNECTED)?;
+        let inquiry = Inquiry::renew(&mut self.challenges, now, process);
+        if inquiry.counts(rival.answered) {
+            self.refuse(process); // `LiveProcessStays`
+            return Some((Admission::SecondProcess, Claim::default()));
+        }
+        inquiry.is_open(now).then(|| (Admission::Undecided, Claim::default()))
+    }
+
+    /// Judges the disk of a new process that nothing keeps out, and returns what to tell it about its predecessors.
     ///
     /// `is_believed` says whether one peer's claim convinces a member. If not, a refusal could cut the member off for good. It is then
     /// let in, as one of the faults that BFT tolerates, and abstains once enough peers have told it.
-    pub fn admit(
-        &mut self,
-        now: Time,
-        new: &Announcement,
-        rival: Option<Rival>,
-        is_believed: bool,
-    ) -> (Admission, Claim) {
-        if self.followed().is_some_and(|followed| followed.process == new.process) {
-            return (Admission::Known, self.claim.clone());
-        }
-        if self.record.refused.contains(&new.process) && self.recorded != Some(new.process) {
-            return (Admission::SecondProcess, Claim::default());
-        }
-        // After the loss of a machine its connections to us stay open, but ours to it end at the next write.
-        let rival = rival.filter(|rival| rival.is_reached || rival.connected_for < JUST_CONNECTED);
-        if let Some(refusal) = rival.and_then(|rival| self.challenge(now, new.process, rival)) {
-            return (refusal, Claim::default());
-        }
+    pub(crate) fn accept(&mut self, new: &Announcement, is_believed: bool) -> (Admission, Claim) {
         // Another disk is no old copy. The consensus protocols keep it from voting.
         let claim = match self.followed().filter(|followed| followed.disk == new.disk) {
             Some(followed) => {
@@ -155,7 +168,7 @@ impl Peer {
 
     /// Whether the followed process has an old disk, and has not yet caught up far enough to record its start.
     pub fn is_under_repair(&self) -> bool {
-        self.followed().is_some_and(|followed| followed.was_old && self.recorded != Some(followed.process))
+        self.followed().is_some_and(|followed| followed.was_old) && !self.is_recorded()
     }
 
     /// What to store.
@@ -163,28 +176,57 @@ impl Peer {
         &self.record
     }
 
-    /// Returns `None` once the rival counts as gone (`LiveProcessStays`).
-    fn challenge(&mut self, now: Time, process: u64, rival: Rival) -> Option<Admission> {
-        let known = self.challenges.iter().position(|it| it.process == process);
-        let Challenge { since, probes, .. } =
-            known.map_or(Challenge { process, since: now, probes: 0 }, |index| self.challenges.remove(index));
-        self.challenges.truncate(PROCESSES_MAX - 1);
-        self.challenges.insert(0, Challenge { process, since, probes: probes.saturating_add(1) });
-        // Only an answer to a later probe counts: what the rival sent before it died may still be arriving.
-        if probes > 0 && rival.answered >= since {
-            self.record.refused.retain(|refused| *refused != process);
-            self.record.refused.truncate(PROCESSES_MAX - 1);
-            self.record.refused.insert(0, process);
-            return Some(Admission::SecondProcess);
-        }
-        (probes < PROBES_MIN || now.since(since) < SILENCE).then_some(Admission::Undecided)
+    /// Whether the log records the followed process.
+    pub(crate) fn is_recorded(&self) -> bool {
+        self.followed().is_some_and(|followed| self.recorded == Some(followed.process))
+    }
+
+    pub(crate) fn is_restored(&self) -> bool {
+        self.is_restored
+    }
+
+    pub(crate) fn has_refused(&self, process: u64) -> bool {
+        self.record.refused.contains(&process) && self.recorded != Some(process)
+    }
+
+    pub(crate) fn refuse(&mut self, process: u64) {
+        self.record.refused.retain(|refused| *refused != process);
+        self.record.refused.truncate(PROCESSES_MAX - 1);
+        self.record.refused.insert(0, process);
+    }
+
+    pub(crate) fn suspect(&mut self, now: Time, process: u64) -> Inquiry {
+        Inquiry::renew(&mut self.suspects, now, process)
     }
 
     fn follow(&mut self, new: &Announcement, claim: Claim) {
         self.record.followed = Some(new.clone());
         self.record.acknowledged.clear();
         self.claim = claim;
+        self.is_restored = false;
         self.challenges.clear();
+        self.suspects.clear();
+    }
+}
+
+impl Inquiry {
+    /// Counts one more probe for `process`, and returns its inquiry as it was before.
+    fn renew(all: &mut Vec<Inquiry>, now: Time, process: u64) -> Inquiry {
+        let known = all.iter().position(|it| it.process == process);
+        let inquiry = known.map_or(Inquiry { process, since: now, probes: 0 }, |index| all.remove(index));
+        all.truncate(PROCESSES_MAX - 1);
+        all.insert(0, Inquiry { probes: inquiry.probes.saturating_add(1), ..inquiry });
+        inquiry
+    }
+
+    /// Whether the answer to a probe that was `sent` then shows life. What a process sent before it died may still be arriving.
+    pub(crate) fn counts(self, sent: Time) -> bool {
+        self.probes > 0 && sent >= self.since
+    }
+
+    /// Whether a process that has not answered may still do so.
+    pub(crate) fn is_open(self, now: Time) -> bool {
+        self.probes < PROBES_MIN || now.since(self.since) < SILENCE
     }
 }
 

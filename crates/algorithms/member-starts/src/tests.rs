@@ -1,5 +1,7 @@
 //! One member's disks and processes, as a peer and the member itself judge them.
 
+mod copies;
+
 use std::time::Duration;
 
 use types::{NodeId, Rng, Slot, Time};
@@ -156,6 +158,19 @@ fn no_sequence_of_restarts_and_crashes_makes_a_disk_old() {
                 _ => {}
             }
         }
+    }
+}
+
+impl Peer {
+    /// As in a cluster of which nothing else was copied.
+    fn admit(
+        &mut self,
+        now: Time,
+        new: &Announcement,
+        rival: Option<Rival>,
+        is_believed: bool,
+    ) -> (Admission, Claim) {
+        self.contest(now, new.process, rival).unwrap_or_else(|| self.accept(new, is_believed))
     }
 }
 

@@ -99,12 +99,15 @@ impl CountedStart {
         let (history, unclean_starts) = (own.history.clone(), own.unclean_starts.clone());
         let peers = directory.as_deref().and_then(|member| read(member, PEERS)).unwrap_or_default();
         let files = Arc::new(StartFiles { directory, own: Mutex::new(own), shared: Arc::downgrade(shared) });
+        let clock = shared.clock;
         config.port.starts.open(StartsConfig {
             own: Announcement { process, disk, history, peer_urls: config.peer_urls(), was_old },
             unclean_starts,
             peers,
             byzantine_max,
             version: config.port.version.clone(),
+            clock: Box::new(move || clock.mono()),
+            metrics: shared.metrics.peers.clone(),
             store: files.clone(),
         });
         files

@@ -65,7 +65,7 @@ pub(crate) enum DialError {
     #[error("it runs a version of althing that is older than the cluster version; upgrade it")]
     TooOld,
     #[error(
-        "it has found another process of member {ours}, so this one runs on a copy of that member's disk; stop this one"
+        "it has found another process of member {ours} or of a peer, so this one runs on a copy of that member's disk, or follows a copy; stop the copies"
     )]
     SecondProcess { ours: NodeId },
 }
@@ -106,8 +106,8 @@ impl Dialer {
         // Before the introduction, so that this process believes nothing that a displaced one claims.
         let process = self.judge(verdict)?;
         if let Verdict::Introduce(_) = verdict {
-            introduction::announce(&mut conduit, &self.starts, self.hello.to)?;
-            self.judge(read_verdict(&mut conduit)?)?;
+            let greeting = introduction::announce(&mut conduit, &self.starts, &self.hello, resolved.ip())?;
+            self.judge(read_verdict(&mut conduit)?).inspect_err(|_| self.starts.release(greeting))?;
         }
         conduit.write_all(first)?;
         let seal = conduit.seal;

@@ -1,4 +1,4 @@
-//! The processes that were refused because they run beside a live member, on a copy of its disk.
+//! The processes that were refused because they run beside a live member, on a copy of its disk, or follow such a process.
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
@@ -14,6 +14,8 @@ use crate::frame::Hello;
 const REPORTED_AFTER: Duration = Duration::from_secs(2);
 /// A refused process dials several times a second, so after this long it has stopped.
 const REPORTED_FOR: Duration = Duration::from_secs(5);
+/// A part of a copy of the cluster stops dialing once it has found the other copies, so its silence shows nothing.
+const PART_REPORTED_FOR: Duration = Duration::from_secs(600);
 const REMEMBERED_MAX: usize = 64;
 
 /// A second process of a member.
@@ -21,8 +23,8 @@ const REMEMBERED_MAX: usize = 64;
 pub struct Duplicate {
     /// The member.
     pub member: NodeId,
-    /// Where the member answered.
-    pub original: SocketAddr,
+    /// Where the member answered. `None` if the process was refused as part of a copy of the cluster.
+    pub original: Option<SocketAddr>,
     /// Where the second process connects from.
     pub copy: IpAddr,
 }
@@ -47,10 +49,23 @@ pub(crate) struct Resident {
 }
 
 impl Duplicates {
-    /// Those that keep dialing.
+    /// Those that keep dialing, and the parts of a copy of the cluster that have done so lately.
     pub fn current(&self, now: Instant) -> Vec<Duplicate> {
-        let is_current = |it: &&Refused| it.last - it.first >= REPORTED_AFTER && now < it.last + REPORTED_FOR;
+        let is_current = |it: &&Refused| match it.duplicate.original {
+            Some(_) => it.last - it.first >= REPORTED_AFTER && now < it.last + REPORTED_FOR,
+            None => now < it.last + PART_REPORTED_FOR,
+        };
         lock(&self.0).iter().filter(is_current).map(|it| it.duplicate.clone()).collect()
+    }
+
+    /// Notes that a process of `member` at `copy` follows a copy of a live process.
+    pub(crate) fn note_part_of_copy(&self, member: NodeId, incarnation: u64, copy: IpAddr, now: Instant) {
+        tracing::warn!(peer = %member, %copy, "refused a process that is part of a copy of this cluster");
+        let duplicate = Duplicate { member, original: None, copy };
+        let mut all = lock(&self.0);
+        all.retain(|refused| refused.duplicate != duplicate);
+        all.truncate(REMEMBERED_MAX - 1);
+        all.push_front(Refused { duplicate, incarnation, first: now, last: now });
     }
 
     pub(crate) fn has(&self, hello: &Hello) -> bool {
@@ -73,7 +88,7 @@ impl Duplicates {
             (Some(known), _) => Refused { last: now, ..known },
             (None, Some(Resident { address: original, .. })) => {
                 tracing::warn!(peer = %hello.from, %original, %copy, "refused a second process of a member");
-                let duplicate = Duplicate { member: hello.from, original, copy };
+                let duplicate = Duplicate { member: hello.from, original: Some(original), copy };
                 Refused { duplicate, incarnation: hello.incarnation, first: now, last: now }
             }
         };

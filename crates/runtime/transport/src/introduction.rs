@@ -1,35 +1,43 @@
 //! Both sides of the exchange by which a process announces its start, on each connection of group 0.
 //!
 //! ```text
-//!   dialer ◀── verdict Introduce ── acceptor
+//!   dialer ◀── verdict Introduce, then a frame: the processes that it vouches for ── acceptor
 //!   dialer ─── frame: Introduction ──▶ acceptor
-//!   dialer ◀── frame: Claim, then the final verdict ── acceptor
+//!   dialer ◀── frame: Reply, then the final verdict ── acceptor
 //! ```
+//!
+//! The dialer holds the vouched places before it takes its view, and the acceptor takes its own view after its claim. So no process can
+//! come to follow a copy between the two without the other side seeing it.
 
 use std::io::{self, Read, Write};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
-use member_starts::{Admission, Announcement, Claim};
-use types::{NodeId, Time, Wire};
+use member_starts::{Admission, Claim, Greeting, View};
+use types::{NodeId, Wire};
 
 use crate::duplicates::Resident;
 use crate::frame::{Frame, FrameError, HEADER_LEN, Hello, answer_frame, next_frame};
 use crate::peer_set::Peers;
-use crate::rtt;
 use crate::starts::Starts;
 
-/// Both frames are answers with this id, which no question has.
+/// All three frames are answers with this id, which no question has.
 const FRAME_ID: u64 = u64::MAX - 3;
 
 /// Far more than the positions of a member's thousand groups take.
 const FRAME_LEN_MAX: usize = 1 << 20;
 
 struct Introduction {
-    process: Announcement,
+    view: View,
     /// With these, members that have all moved find each other although each knows only one other's address.
     neighbours: Vec<Neighbour>,
+}
+
+struct Reply {
+    claim: Claim,
+    view: View,
 }
 
 struct Neighbour {
@@ -38,17 +46,35 @@ struct Neighbour {
 }
 
 types::wire_fields! {
-    Introduction { process, neighbours }
+    Introduction { view, neighbours }
+    Reply { claim, view }
     Neighbour { member, peer_urls }
 }
 
-/// Announces this process to `peer`, and compares its disk with that peer's claim.
-pub(crate) fn announce(stream: &mut (impl Read + Write), starts: &Starts, peer: NodeId) -> io::Result<()> {
+/// Announces this process to the one at `address` that has answered `hello`, and compares its disk with that one's claim.
+///
+/// The caller releases the greeting if the verdict is a refusal. After an error the verdict is unknown, so the places stay held.
+pub(crate) fn announce(
+    stream: &mut (impl Read + Write),
+    starts: &Arc<Starts>,
+    hello: &Hello,
+    address: IpAddr,
+) -> io::Result<Greeting> {
+    let greeting = starts.hold(read(stream)?).ok_or_else(|| {
+        io::Error::other("it follows other processes than a peer that has admitted this one")
+    })?;
     let neighbours =
         starts.neighbours().into_iter().map(|(member, peer_urls)| Neighbour { member, peer_urls });
-    write(stream, &Introduction { process: starts.own(), neighbours: neighbours.collect() })?;
-    starts.hear(peer, read(stream)?);
-    Ok(())
+    write(stream, &Introduction { view: starts.view(), neighbours: neighbours.collect() })?;
+    let Reply { claim, view } = read(stream)?;
+    if !starts.trusts(hello, &view, address) {
+        starts.release(greeting);
+        return Err(io::Error::other(
+            "the process that answers there is not admitted, and may run on a copy",
+        ));
+    }
+    starts.hear(hello.to, claim);
+    Ok(greeting)
 }
 
 /// Judges the process that has sent `hello` from `source`, and tells it what is known of its predecessors.
@@ -58,24 +84,23 @@ pub(crate) fn receive(
     hello: &Hello,
     source: IpAddr,
 ) -> io::Result<Admission> {
-    let Introduction { process, neighbours } = read(stream)?;
-    if process.process != hello.incarnation {
+    write(stream, &peers.starts().vouches(hello))?;
+    let Introduction { view, neighbours } = read(stream)?;
+    if view.process.process != hello.incarnation {
         return Err(io::Error::new(
             io::ErrorKind::InvalidData,
             "it announces another process than it greeted as",
         ));
     }
-    let (member, now) = (hello.from, peers.now());
-    let answered = Time(peers.metrics().of(member).answered_probe.get());
-    let (admission, claim): (_, Claim) =
-        peers.starts().admit(now, (member, &process), (peers.is_connected(member), answered));
+    let member = hello.from;
+    let (admission, claim) = peers.starts().admit(hello, &view, source);
     match admission {
         // A Byzantine member could have the links to an unreachable peer go to itself.
         Admission::Known | Admission::Replaces if peers.is_byzantine() => {}
         Admission::Known | Admission::Replaces => {
             neighbours.into_iter().for_each(|it| peers.suggest(it.member, it.peer_urls));
         }
-        Admission::Undecided => peers.send_control(member, rtt::probe(now)),
+        Admission::Undecided | Admission::PartOfCopy => {}
         Admission::SecondProcess => {
             let resident =
                 peers.starts().address_of(member).map(|address| Resident { incarnation: 0, address });
@@ -85,7 +110,7 @@ pub(crate) fn receive(
             tracing::warn!(peer = %member, %source, "a member has started on an old copy of its disk");
         }
     }
-    write(stream, &claim)?;
+    write(stream, &Reply { claim, view: peers.starts().view() })?;
     Ok(admission)
 }
 

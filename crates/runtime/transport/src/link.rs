@@ -109,6 +109,14 @@ impl Link {
         self.dialer.hello.to
     }
 
+    pub(crate) fn purpose(&self) -> Purpose {
+        self.dialer.hello.purpose
+    }
+
+    pub(crate) fn is_connected(&self) -> bool {
+        self.lock().stream.is_some()
+    }
+
     /// Where the connection leads, if there is one.
     pub(crate) fn peer_address(&self) -> Option<SocketAddr> {
         self.lock().stream.as_ref()?.peer_addr().ok()

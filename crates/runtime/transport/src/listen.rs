@@ -435,7 +435,7 @@ impl<D: Deliver> Acceptor<D> {
         match introduction::receive(stream, &self.peers, hello, address.ip().to_canonical()) {
             Ok(Admission::Known | Admission::Replaces) => Ok(welcome),
             Ok(Admission::Undecided | Admission::OldDisk) => Ok(not_followed),
-            Ok(Admission::SecondProcess) => Ok(second_process()),
+            Ok(Admission::SecondProcess | Admission::PartOfCopy) => Ok(second_process()),
             // The dialer hangs up if it follows another process of this member.
             Err(error) => {
                 tracing::debug!(peer = %theirs, %address, "a peer has not announced its start: {error}");

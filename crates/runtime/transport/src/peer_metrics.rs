@@ -58,6 +58,11 @@ impl PeerMetrics {
         lock(&self.dial_failure).clone()
     }
 
+    /// Whether both lanes to the peer are connected.
+    pub(crate) fn is_connected(&self) -> bool {
+        self.lanes_connected.get() >= 2
+    }
+
     pub(crate) fn note_dial(&self, error: Option<String>) {
         *lock(&self.dial_failure) = error.map(|error| DialFailure { error, at: Instant::now() });
     }

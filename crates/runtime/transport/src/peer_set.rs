@@ -94,6 +94,9 @@ impl Peers {
     pub fn put_in_force(&self, membership: &Membership) {
         let mut roster = self.roster();
         roster.put_in_force(membership);
+        if matches!(self.config.me.purpose, Purpose::Talk(_)) {
+            self.config.starts.put_in_force(membership);
+        }
         self.follow(&roster);
     }
 
@@ -172,7 +175,7 @@ impl Peers {
 
     /// Whether both lanes to a peer are connected. An idle lane may not notice for long that its peer has gone, so losing either counts.
     pub fn is_connected(&self, peer: NodeId) -> bool {
-        self.current().iter().any(|links| links.peer == peer && links.counters.lanes_connected.get() >= 2)
+        self.current().iter().any(|links| links.peer == peer && links.counters.is_connected())
     }
 
     /// The version that this member is bound to.

@@ -5,4 +5,6 @@ sim_hooks::bugs! {
     CloneReplacesMember,
     /// A member that starts on an old copy of its disk votes at once
     OldDiskVotes,
+    /// The copy of a member that is down joins both production and the copies of the other members
+    CopyJoinsBothClusters,
 }

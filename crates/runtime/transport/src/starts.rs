@@ -1,28 +1,35 @@
 //! This process's start, and the starts of the other members that it follows. `member-starts` decides; this ends the connections.
 //!
 //! ```text
-//!   hello ──▶ verdict Introduce ──▶ Introduction ──▶ Claim, verdict          group 0's lanes (`introduction`)
+//!   hello ──▶ verdict Introduce ──▶ views, Claim ──▶ verdict                 group 0's lanes (`introduction`)
 //!   hello ──▶ verdict Process, if the dialer is the followed process         every other connection
 //! ```
 //!
 //! Starts are announced from cluster version 7. A PBFT cluster stays at version 1, so there the id of the dialing process shows whether its
 //! program announces starts. Nothing is announced to a member that does not ask.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Instant;
 
-use member_starts::{Admission, Announcement, Claim, OldDisk, OwnDisk, Peer, PeerRecord, Position, Rival};
+use consensus::{Lane, Membership};
+use member_starts::{
+    Admission, Announcement, Claim, Contacts, Greeting, OldDisk, OwnDisk, Peer, PeerRecord, PeerTable,
+    Position, Rival, View, Vouch,
+};
 use sim_hooks::{planted, reached};
 use state_machine::Feature;
 use types::sync::lock;
 use types::{NodeId, Time};
 
+use crate::frame::{Hello, Purpose};
 use crate::link::Link;
+use crate::peer_metrics::PeerRegistry;
+use crate::rtt;
 use crate::version::MemberVersion;
 
 /// The upper half of the id of a process that announces its start. Release 0.7.0 draws all 64 bits at random.
@@ -66,6 +73,10 @@ pub struct StartsConfig {
     pub byzantine_max: Option<usize>,
     /// The version that this member is bound to.
     pub version: Arc<MemberVersion>,
+    /// The clock that times group 0's probes.
+    pub clock: Box<dyn Fn() -> Time + Send + Sync>,
+    /// Where group 0 counts its traffic.
+    pub metrics: Arc<PeerRegistry>,
     /// The disk.
     pub store: Arc<dyn StartsStore>,
 }
@@ -81,7 +92,7 @@ pub struct Starts {
 
 #[derive(Default)]
 struct State {
-    own: Announcement,
+    table: PeerTable,
     own_disk: OwnDisk,
     /// Once set, this process exchanges nothing more with its peers.
     is_old: bool,
@@ -90,7 +101,10 @@ struct State {
     version: Arc<MemberVersion>,
     /// `None` unless it is open.
     store: Option<Arc<dyn StartsStore>>,
-    peers: BTreeMap<NodeId, Peer>,
+    clock: Option<Box<dyn Fn() -> Time + Send + Sync>>,
+    metrics: Arc<PeerRegistry>,
+    /// The configuration that is in force in group 0.
+    membership: Membership,
     /// The incoming connections of group 0.
     lanes: Vec<IncomingLane>,
     /// The outgoing connections of all groups.
@@ -110,11 +124,16 @@ pub(crate) struct Connected<'a>(&'a Starts, IncomingLane);
 impl Starts {
     /// Begins a run of the member.
     pub fn open(&self, config: StartsConfig) {
-        let StartsConfig { own, unclean_starts, peers, byzantine_max, version, store } = config;
+        let StartsConfig { own, unclean_starts, peers, byzantine_max, version, clock, metrics, store } =
+            config;
+        let peers = peers.into_iter().map(|it| (it.member, Peer::restored(it.record))).collect();
+        let is_believed = byzantine_max.unwrap_or(0) == 0;
+        planted!(OldDiskVotes => let is_believed = false);
         *self.state() = State {
             own_disk: OwnDisk::new(own.history.clone(), byzantine_max.unwrap_or(0) + 1),
-            peers: peers.into_iter().map(|it| (it.member, Peer::restored(it.record))).collect(),
-            own,
+            table: PeerTable::new(own, peers, is_believed),
+            clock: Some(clock),
+            metrics,
             unclean_starts,
             byzantine_max,
             version,
@@ -136,8 +155,9 @@ impl Starts {
         let state = self.state();
         let stored =
             |(member, peer): (&NodeId, &Peer)| StoredPeer { member: *member, record: peer.record().clone() };
-        let peers =
-            Vec::from_iter(state.peers.iter().filter(|(_, peer)| peer.followed().is_some()).map(stored));
+        let peers = Vec::from_iter(
+            state.table.peers().iter().filter(|(_, peer)| peer.followed().is_some()).map(stored),
+        );
         let store = state.store.clone().filter(|_| !peers.is_empty());
         drop(state);
         if let Some(Err(error)) = store.map(|store| store.save_peers(peers)) {
@@ -147,12 +167,17 @@ impl Starts {
 
     /// The id of this process, for its greetings.
     pub fn process(&self) -> u64 {
-        self.state().own.process
+        self.state().table.own().process
     }
 
     /// What this process says about itself.
     pub fn own(&self) -> Announcement {
-        self.state().own.clone()
+        self.state().table.own().clone()
+    }
+
+    /// Notes that the log records the start of this process.
+    pub fn note_recorded(&self) {
+        self.state().table.note_recorded();
     }
 
     /// When this disk's recent starts were, in Unix milliseconds, that followed no clean stop.
@@ -163,12 +188,17 @@ impl Starts {
     /// The process that is followed for each other member.
     pub fn followed(&self) -> BTreeMap<NodeId, Announcement> {
         let state = self.state();
-        state.peers.iter().filter_map(|(member, peer)| Some((*member, peer.followed()?.clone()))).collect()
+        state
+            .table
+            .peers()
+            .iter()
+            .filter_map(|(member, peer)| Some((*member, peer.followed()?.clone())))
+            .collect()
     }
 
     /// Whether `member` has found its disk old, and has not caught up since.
     pub fn is_under_repair(&self, member: NodeId) -> bool {
-        self.state().peers.get(&member).is_some_and(Peer::is_under_repair)
+        self.state().table.peers().get(&member).is_some_and(Peer::is_under_repair)
     }
 
     /// Whether the members may tell each other about starts and log positions.
@@ -178,14 +208,14 @@ impl Starts {
 
     /// Notes that `member` holds committed entries durably up to `position`.
     pub fn acknowledged(&self, member: NodeId, position: Position) {
-        if let Some(peer) = self.state().peers.get_mut(&member) {
+        if let Some(peer) = self.state().table.peers_mut().get_mut(&member) {
             peer.acknowledged(position);
         }
     }
 
     /// Forgets the positions in a group that this member has left.
     pub fn forget_group(&self, group: u64) {
-        self.state().peers.values_mut().for_each(|peer| peer.forget_group(group));
+        self.state().table.peers_mut().values_mut().for_each(|peer| peer.forget_group(group));
     }
 
     /// Compares the end of a log that has just been opened with what the peers claim, now and later.
@@ -221,37 +251,77 @@ impl Starts {
     pub(crate) fn neighbours(&self) -> Vec<(NodeId, Vec<String>)> {
         let state = self.state();
         let is_connected = |member: &NodeId| state.lanes.iter().any(|lane| lane.member == *member);
-        let connected = state.peers.iter().filter(|(member, _)| is_connected(member));
+        let connected = state.table.peers().iter().filter(|(member, _)| is_connected(member));
         connected.filter_map(|(member, peer)| Some((*member, peer.followed()?.peer_urls.clone()))).collect()
     }
 
-    /// Judges a process that has announced itself. `is_reached` and `answered` describe this member's links to `member`, as in [`Rival`].
-    pub(crate) fn admit(
-        self: &Arc<Self>,
-        now: Time,
-        (member, new): (NodeId, &Announcement),
-        (is_reached, answered): (bool, Time),
-    ) -> (Admission, Claim) {
+    /// Takes the configuration that is in force in group 0.
+    pub(crate) fn put_in_force(&self, membership: &Membership) {
+        self.state().membership = membership.clone();
+    }
+
+    /// This process, and those that it follows.
+    pub(crate) fn view(&self) -> View {
+        let view = self.state().table.view();
+        planted!(CopyJoinsBothClusters => return View { follows: Vec::new(), ..view });
+        view
+    }
+
+    /// The live processes that the sender of `hello` joins if it is admitted.
+    pub(crate) fn vouches(&self, hello: &Hello) -> Vec<Vouch> {
+        planted!(CopyJoinsBothClusters => return Vec::new());
+        self.state().judge(hello.to, |table, it| table.vouches(it, hello.from, hello.incarnation))
+    }
+
+    /// See [`PeerTable::hold`].
+    pub(crate) fn hold(&self, vouches: Vec<Vouch>) -> Option<Greeting> {
         let mut state = self.state();
-        let connected = state.rival_of(member, new.process);
-        let rival = connected.map(|since| Rival { connected_for: since.elapsed(), is_reached, answered });
+        let now = state.now();
+        state.table.hold(now, vouches)
+    }
+
+    /// See [`PeerTable::release`].
+    pub(crate) fn release(&self, greeting: Greeting) {
+        self.state().table.release(greeting);
+    }
+
+    /// Judges a process that has sent `hello` from `source`.
+    pub(crate) fn admit(self: &Arc<Self>, hello: &Hello, new: &View, source: IpAddr) -> (Admission, Claim) {
+        let (member, process) = (hello.from, hello.incarnation);
+        let mut state = self.state();
+        let connected = state.rival_of(member, process);
+        let rival = connected.map(|since| {
+            let counters = state.metrics.of(member);
+            let (is_reached, answered) = (counters.is_connected(), Time(counters.answered_probe.get()));
+            Rival { connected_for: since.elapsed(), is_reached, answered }
+        });
         planted!(CloneReplacesMember => let rival = rival.filter(|_| false));
-        let is_believed = state.byzantine_max.unwrap_or(0) == 0;
-        planted!(OldDiskVotes => let is_believed = false);
-        let peer = state.peers.entry(member).or_default();
-        let before = peer.record().clone();
-        let had_other = connected.is_some() || peer.followed().is_some();
-        let (admission, claim) = peer.admit(now, new, rival, is_believed);
-        let has_changed = *peer.record() != before;
+        let record = |state: &State| state.table.peers().get(&member).map(|peer| peer.record().clone());
+        let before = record(&state).unwrap_or_default();
+        let had_other = connected.is_some() || state.followed(member).is_some();
+        let (admission, claim) = state.judge(hello.to, |table, it| table.admit(it, member, new, rival));
+        let has_changed = record(&state).unwrap_or_default() != before;
         drop(state);
         if admission == Admission::Replaces && had_other {
             reached!("a new process replaces one that is still connected", if connected.is_some());
-            self.end_links(member, &|reached| reached != Some(new.process));
+            self.end_links(member, &|reached| reached != Some(process));
         }
+        self.follow_up(admission, (member, process), source);
         if has_changed {
             self.save_soon();
         }
         (admission, claim)
+    }
+
+    /// Whether the process that has answered `hello` at `address` may be believed and talked to.
+    pub(crate) fn trusts(self: &Arc<Self>, hello: &Hello, other: &View, address: IpAddr) -> bool {
+        let objection = self.state().judge(hello.from, |table, it| table.objection(it, hello.to, other));
+        let Some(objection) = objection else { return true };
+        self.follow_up(objection, (hello.to, other.process.process), address);
+        if objection == Admission::PartOfCopy {
+            self.save_soon();
+        }
+        false
     }
 
     /// Takes the start that the log records for `member`. Returns whether it is followed from now on.
@@ -259,7 +329,7 @@ impl Starts {
         planted!(OldDiskVotes => return false);
         let mut state = self.state();
         let had_rival = state.rival_of(member, recorded.process).is_some();
-        let is_newer = state.peers.entry(member).or_default().learn(recorded);
+        let is_newer = state.table.peers_mut().entry(member).or_default().learn(recorded);
         drop(state);
         if is_newer && had_rival {
             self.end_links(member, &|reached| reached != Some(recorded.process));
@@ -273,7 +343,10 @@ impl Starts {
     /// Notes a connection of group 0 from an admitted process.
     pub(crate) fn connected(&self, member: NodeId, process: u64) -> Connected<'_> {
         let lane = IncomingLane { member, process, since: Instant::now() };
-        self.state().lanes.push(lane);
+        let mut state = self.state();
+        state.lanes.push(lane);
+        state.table.note_connected(member, process);
+        drop(state);
         // A link may have reached an earlier process since this one was admitted.
         self.end_links(member, &|reached| reached.is_some_and(|reached| reached != process));
         Connected(self, lane)
@@ -281,7 +354,7 @@ impl Starts {
 
     /// Forgets the members that were removed.
     pub(crate) fn retain(&self, is_kept: &dyn Fn(NodeId) -> bool) {
-        self.state().peers.retain(|member, _| is_kept(*member));
+        self.state().table.peers_mut().retain(|member, _| is_kept(*member));
     }
 
     /// Ends the connections of `link` whenever its peer's process is replaced.
@@ -294,6 +367,22 @@ impl Starts {
     /// Where this member's links have reached `member`.
     pub(crate) fn address_of(&self, member: NodeId) -> Option<SocketAddr> {
         self.links().iter().filter(|link| link.peer() == member).find_map(|link| link.peer_address())
+    }
+
+    fn follow_up(&self, admission: Admission, (member, process): (NodeId, u64), address: IpAddr) {
+        if admission == Admission::Undecided {
+            let probe = rtt::probe(self.state().now());
+            let carries_probes =
+                |link: &&Arc<Link>| link.purpose() == Purpose::Talk(Lane::Control) && link.is_connected();
+            for link in self.links().iter().filter(carries_probes) {
+                link.send(&mut VecDeque::from([probe.clone()]));
+            }
+        } else if admission == Admission::PartOfCopy {
+            reached!("a process is refused as part of a copy of the cluster");
+            self.end_links(member, &|reached| reached == Some(process));
+            let metrics = self.state().metrics.clone();
+            metrics.duplicates.note_part_of_copy(member, process, address, Instant::now());
+        }
     }
 
     fn act_on(&self, finding: Option<OldDisk>) {
@@ -336,6 +425,27 @@ impl Starts {
 }
 
 impl State {
+    fn now(&self) -> Time {
+        self.clock.as_ref().map_or(Time::default(), |clock| clock())
+    }
+
+    /// Shows the table the connections that member `me` has now.
+    fn judge<T>(&mut self, me: NodeId, decide: impl FnOnce(&mut PeerTable, Contacts<'_>) -> T) -> T {
+        let has_lane =
+            |member| self.lanes.iter().any(|it| it.member == member && self.admits(member, it.process));
+        let connected =
+            self.metrics.all().into_iter().filter(|(member, it)| it.is_connected() && has_lane(*member));
+        let answered =
+            BTreeMap::from_iter(connected.map(|(member, it)| (member, Time(it.answered_probe.get()))));
+        let (now, membership) = (self.now(), &self.membership);
+        let is_quorum = |alive: &[NodeId]| membership.is_quorum(|member| alive.contains(&member));
+        decide(&mut self.table, Contacts { now, me, answered: &answered, is_quorum: &is_quorum })
+    }
+
+    fn followed(&self, member: NodeId) -> Option<&Announcement> {
+        self.table.peers().get(&member)?.followed()
+    }
+
     fn are_announced(&self) -> bool {
         self.byzantine_max.is_some() || self.version.has(Feature::MemberStarts)
     }
@@ -345,7 +455,7 @@ impl State {
     }
 
     fn admits(&self, member: NodeId, process: u64) -> bool {
-        let followed = self.peers.get(&member).and_then(Peer::followed);
+        let followed = self.followed(member);
         !self.is_old && (!self.is_expected_of(process) || followed.is_none_or(|it| it.process == process))
     }
 
@@ -367,6 +477,6 @@ impl Drop for Connected<'_> {
 
 impl fmt::Debug for Starts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Starts").field("own", &self.state().own).finish_non_exhaustive()
+        f.debug_struct("Starts").field("own", self.state().table.own()).finish_non_exhaustive()
     }
 }

@@ -69,6 +69,7 @@ async fn exchange_with_log(keyspaces: &Keyspaces, settled: &mut Option<u64>) -> 
         if *member != me {
             peers.learn_start(*member, start);
         } else if start.process == own.process {
+            peers.starts().note_recorded();
             *settled = Some(record.generation);
         } else if own.is_older_than(start) {
             // No peer that this member has met knew of that start. This ends the process.

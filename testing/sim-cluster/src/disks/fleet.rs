@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
@@ -48,6 +48,8 @@ pub struct Fleet<'a> {
     disks: BTreeMap<Ipv4Addr, PathBuf>,
     /// The members whose running process has started on an old disk.
     old_disks: BTreeSet<usize>,
+    /// Those whose disk is old if a copy has won a race for their place.
+    raced: BTreeSet<usize>,
     addresses: Addresses,
     copies: u8,
 }
@@ -59,8 +61,9 @@ impl<'a> Fleet<'a> {
         let initial_urls = members.clone().map(|node| site.cluster.peer_url(node)).collect();
         let disks =
             site.cluster.nodes.iter().map(|node| (node.ip, site.cluster.dir().join(&node.name))).collect();
-        let (processes, old_disks) = Default::default();
-        let mut fleet = Fleet { site, processes, initial_urls, disks, old_disks, addresses, copies: 0 };
+        let (processes, old_disks, raced) = Default::default();
+        let mut fleet =
+            Fleet { site, processes, initial_urls, disks, old_disks, raced, addresses, copies: 0 };
         for node in members {
             fleet.site.end(node, Signal::TERM)?;
             fleet.start(node, Contacts::Current)?;
@@ -97,6 +100,7 @@ impl<'a> Fleet<'a> {
         let process = self.launch(node, contacts)?;
         self.processes.insert(node, process);
         self.old_disks.remove(&node);
+        self.raced.remove(&node);
         self.addresses.set(node, self.site.cluster.nodes[node].address("default"));
         Ok(())
     }
@@ -105,6 +109,30 @@ impl<'a> Fleet<'a> {
         self.start(node, Contacts::Current)?;
         self.old_disks.insert(node);
         Ok(())
+    }
+
+    pub fn start_after_race(&mut self, node: usize) -> anyhow::Result<()> {
+        self.start(node, Contacts::Current)?;
+        self.raced.insert(node);
+        Ok(())
+    }
+
+    pub fn has_raced(&self, node: usize) -> bool {
+        self.raced.contains(&node)
+    }
+
+    /// Starts one process of a copy of the cluster, which is told all its `places`. Also returns where it serves clients.
+    pub fn start_among_copies(
+        &mut self,
+        node: usize,
+        places: &[Place],
+    ) -> anyhow::Result<(Box<dyn Control>, SocketAddr)> {
+        let own = Vec::from_iter(self.all().map(|node| self.place(node)));
+        self.all().for_each(|node| self.set_place(node, places[node].clone()));
+        let process = self.launch(node, Contacts::Current);
+        let address = self.site.cluster.nodes[node].address("default");
+        self.all().for_each(|node| self.set_place(node, own[node].clone()));
+        Ok((process?, address))
     }
 
     /// Starts a second process of a member, which advertises the address of `place`.

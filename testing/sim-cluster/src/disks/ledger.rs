@@ -25,6 +25,8 @@ const KEYSPACE: &str = "kept-writes";
 /// The keys lie between these.
 const FIRST_KEY: &str = "kept/";
 const END_KEY: &str = "kept0";
+/// Only copies of the cluster get this key.
+const COPY_KEY: &str = "kept/by-a-copy";
 const PAUSE: Duration = Duration::from_millis(700);
 
 /// Where each member serves clients now.
@@ -84,7 +86,13 @@ impl Ledger {
         Ok(())
     }
 
-    /// Fails if the member lacks a key that was acknowledged before this call.
+    /// Writes a key that no member of production may ever have.
+    pub fn write_to_copy(copy: SocketAddr) -> anyhow::Result<()> {
+        let request = json!({ "key": BASE64_STANDARD.encode(COPY_KEY) });
+        http::json_over(net::connect(copy)?, "POST /v3/kv/put", "", &request).map(drop)
+    }
+
+    /// Fails if the member lacks a key that was acknowledged before this call, or has a copy's.
     pub fn check(&self, node: usize) -> anyhow::Result<()> {
         let mut missing = lock(&self.acknowledged).clone();
         let [key, range_end] = [FIRST_KEY, END_KEY].map(|key| BASE64_STANDARD.encode(key));
@@ -92,6 +100,7 @@ impl Ledger {
         for keyspace in self.keyspaces {
             let found = eventually(|| self.call(node, keyspace, "POST /v3/kv/range", &request))?;
             for key in found["kvs"].as_array().into_iter().flatten().filter_map(|it| it["key"].as_str()) {
+                ensure!(key != BASE64_STANDARD.encode(COPY_KEY), "it has a write of a copy of the cluster");
                 missing.remove(&(*keyspace, key.to_owned()));
             }
         }

@@ -38,7 +38,7 @@ const POLL: Duration = Duration::from_millis(500);
 
 type Step = fn(&mut Run<'_>, usize) -> anyhow::Result<()>;
 
-const STEPS: [(&str, Step); 9] = [
+const STEPS: [(&str, Step); 10] = [
     ("restarts", restart),
     ("moves", move_alone),
     ("swaps its address, and swaps back", swap_and_back),
@@ -48,6 +48,7 @@ const STEPS: [(&str, Step); 9] = [
     ("is cloned while it is down", clone_without_original),
     ("loses entries to a snapshot", revert_entries),
     ("loses a start to a snapshot, and meets members that lag", revert_among_laggards),
+    ("is down while images of all members boot", boot_images),
 ];
 
 struct Run<'a> {
@@ -101,8 +102,8 @@ impl Run<'_> {
                 Vec::from_iter(said.lines().filter(|line| line.contains("an old copy of its data")));
             let is_named =
                 |name: &String| about_old_disks.iter().any(|line| line.contains(&format!("member {name} ")));
-            let named =
-                BTreeSet::from_iter(self.fleet.all().map(|node| self.fleet.name(node)).filter(is_named));
+            let certain = self.fleet.all().filter(|node| !self.fleet.has_raced(*node));
+            let named = BTreeSet::from_iter(certain.map(|node| self.fleet.name(node)).filter(is_named));
             ensure!(named == expected, "the old disks are {expected:?}, and doctor says: {said}");
             ensure!(
                 about_old_disks.iter().all(|line| line.contains("has been repaired")),
@@ -252,6 +253,42 @@ fn clone_without_original(run: &mut Run<'_>, node: usize) -> anyhow::Result<()> 
     run.stop(node)?;
     run.fleet.copy_to(node, original.ip, &original.data)?;
     run.fleet.start_on_old_disk(node)
+}
+
+/// The image of the member that is down may take its place, or form a cluster with the other images. It must not do both.
+fn boot_images(run: &mut Run<'_>, down: usize) -> anyhow::Result<()> {
+    let mut places = Vec::new();
+    for node in run.fleet.all() {
+        let image = run.fleet.snapshot(node)?;
+        places.push(run.fleet.copy_to_new_machine(&image)?);
+    }
+    // The images may be from before the members' last starts.
+    if run.rng.below(3) == 0 {
+        for node in run.fleet.all() {
+            run.stop(node)?;
+            run.fleet.start(node, Contacts::Current)?;
+            run.write(node)?;
+        }
+        run.check()?;
+    }
+    run.stop(down)?;
+    let (mut waiting, mut copies) = (Vec::from_iter(run.fleet.all()), Vec::new());
+    let most_ms = pick(&mut run.rng, &[5, 50, 500, 3_000]);
+    while !waiting.is_empty() {
+        let node = waiting.swap_remove(run.rng.below(waiting.len() as u64) as usize);
+        copies.push((node, run.fleet.start_among_copies(node, &places)?));
+        sleep(millis_between(&mut run.rng, 0, most_ms));
+    }
+    sleep(ELECTIONS);
+    for (node, (_, address)) in copies.iter().filter(|(node, _)| *node != down) {
+        Ledger::write_to_copy(*address).ok(); // the copies may have no quorum
+        run.write(*node)?;
+    }
+    // A peer tells a member that its disk is old only once the copy that it follows is gone.
+    copies.retain(|(node, _)| *node == down);
+    sleep(ELECTIONS);
+    drop(copies);
+    run.fleet.start_after_race(down)
 }
 
 /// The snapshot has the member's last start.

@@ -75,11 +75,21 @@ fn duplicates(context: &Context) -> Vec<Condition> {
     let mut conditions = Vec::new();
     for duplicate in context.keyspaces.default_store().metrics().duplicates() {
         let name = name_of(context, duplicate.member);
-        let cause = format!(
-            "member {name} runs twice: at {}, and in a second process that connects from {} and is refused",
-            duplicate.original, duplicate.copy
-        );
-        let advice = "stop the second process, and delete its copy of the data directory";
+        let copy = duplicate.copy;
+        let (cause, advice) = match duplicate.original {
+            Some(original) => (
+                format!(
+                    "member {name} runs twice: at {original}, and in a second process that connects from {copy} and is refused"
+                ),
+                "stop the second process, and delete its copy of the data directory",
+            ),
+            None => (
+                format!(
+                    "a process of member {name} at {copy} is part of a copy of this cluster, and is refused"
+                ),
+                "stop the copies, or keep them away from the peer ports; if that process is the member itself, use `althing members replace`",
+            ),
+        };
         conditions.push(Condition::warning("member_duplicated", cause, advice));
     }
     conditions
