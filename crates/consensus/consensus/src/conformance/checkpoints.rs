@@ -43,6 +43,7 @@ fn assert_catches_up<P: Consensus>(mut cluster: Cluster<P>, lagging: u64) {
     cluster.commit("after");
     cluster.await_agreement();
     assert_eq!(cluster.applied(lagging).len(), 43);
+    assert_eq!(cluster.nodes[&n(lagging)].core.diverged_at(), None);
 }
 
 /// Every replica's log stays short, however many commands are committed.

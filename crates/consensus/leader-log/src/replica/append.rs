@@ -139,8 +139,11 @@ impl Replica {
     /// Notes whether the current leader's `message` contradicts a committed entry. Epochs identify entries only if the log `is_ordered`.
     pub(crate) fn note_divergence(&mut self, message: &Common, is_ordered: bool) {
         let Common::Append { prev, prev_epoch, start, entries, .. } = message else { return };
+        // A checkpoint of an unordered log does not record the epoch of its slot.
+        let is_epoch_known = is_ordered || self.commit > self.log.base();
+        let is_inherited = is_epoch_known && self.log.epoch_at(self.commit).is_some_and(|it| it < self.epoch);
         // A leader inherits all that earlier epochs have committed.
-        if self.commit > *start && self.log.epoch_at(self.commit).is_some_and(|epoch| epoch < self.epoch) {
+        if is_inherited && self.commit > *start {
             self.following.diverged_at = Some(self.commit);
         } else if is_ordered && *prev <= self.commit {
             // Logs that match at a slot match below it, so the highest committed one is enough.
