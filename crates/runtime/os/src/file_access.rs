@@ -6,8 +6,10 @@ use std::time::{Duration, Instant};
 
 use types::sync::lock;
 
-/// Oldest first.
-static PENDING: Mutex<Vec<Pending>> = Mutex::new(Vec::new());
+sim_hooks::process_local! {
+    /// Oldest first.
+    static PENDING: Mutex<Vec<Pending>> = Mutex::new(Vec::new());
+}
 
 #[derive(Clone, PartialEq, Eq)]
 struct Pending {
