@@ -63,6 +63,9 @@ impl RedisModel {
     /// The option that says what `maxmemory` limits: each `shard`, or the whole `keyspace`.
     pub const MAXMEMORY_SCOPE_OPTION: &str = "maxmemory-scope";
 
+    /// The option that says which replicas must have a reshard's steps before it goes on: `all`, or a `quorum`.
+    pub const RESHARD_WAITS_FOR_OPTION: &str = "reshard-waits-for";
+
     /// The option that says when its Redis ports demand a login: as the `cluster` does, or always (`required`).
     pub const AUTH_OPTION: &str = "auth";
 
@@ -90,6 +93,7 @@ impl RedisModel {
         Setting { name: Self::SHARD_BYTES_OPTION, values: Values::Number("bytes") },
         Setting { name: Self::SHARD_REQUESTS_OPTION, values: Values::Number("requests per second") },
         Setting { name: Self::MAXMEMORY_SCOPE_OPTION, values: Values::OneOf(&["shard", "keyspace"]) },
+        Setting { name: Self::RESHARD_WAITS_FOR_OPTION, values: Values::OneOf(&["all", "quorum"]) },
         Setting { name: Self::AUTH_OPTION, values: Values::OneOf(&["cluster", "required"]) },
         Setting::QUOTA,
     ];
@@ -171,6 +175,9 @@ impl Model for RedisModel {
     }
 
     fn required_feature(&self, spec: &Spec) -> Option<Feature> {
+        if spec.options.contains_key(Self::RESHARD_WAITS_FOR_OPTION) {
+            return Some(Feature::RepairableReshards);
+        }
         if spec.options.contains_key(Self::AUTH_OPTION) {
             return Some(Feature::KeyspaceAuth);
         }
@@ -268,6 +275,7 @@ fn start_options(keyspace: &Keyspace) -> BTreeMap<String, String> {
     let mut options = keyspace.options.clone();
     options.remove(RedisModel::AUTH_OPTION);
     options.remove(RedisModel::FOLLOWER_VERSION_OPTION);
+    options.remove(RedisModel::RESHARD_WAITS_FOR_OPTION);
     options.retain(|name, _| name != QUOTA_OPTION && !RedisModel::ELASTIC_OPTIONS.contains(&name.as_str()));
     options
 }

@@ -20,6 +20,7 @@ use super::replicas::Logs;
 use super::steps::{SHARDS_AT_ONCE, ShardError, check_owners, report_of, send};
 use crate::layout::{Replicas, layout_of};
 use crate::link::Link;
+use crate::model::RedisModel;
 use crate::shard::{Mode, Shard};
 
 /// The most slots that are frozen at a time.
@@ -312,7 +313,10 @@ impl Driver {
 
     /// Whether a quorum repair must be able to go on with the reshard, from any of the keyspace's replicas.
     fn is_repairable(&self, keyspace: &Keyspace) -> bool {
-        self.keyspaces.has(Feature::RepairableReshards) && !keyspace.is_memory_only()
+        let waits_for = keyspace.options.get(RedisModel::RESHARD_WAITS_FOR_OPTION);
+        self.keyspaces.has(Feature::RepairableReshards)
+            && !keyspace.is_memory_only()
+            && waits_for.is_none_or(|replicas| replicas == "all")
     }
 
     /// Waits until the replicas that `choose` picks have logged all that is committed. No client may be waiting for the next step.
