@@ -89,8 +89,9 @@ async fn an_idempotency_key_is_forwarded_once_and_then_replayed() {
 #[sim_test::test]
 async fn a_full_route_refuses_a_new_key_without_a_write_and_still_replays_an_old_one() {
     let fixture = Fixture::start().await;
-    let backend = Backend::start(|request| async move {
-        if request.method() == "GET" { pending().await } else { reply(201, &[], "made") }
+    let backend = Backend::start(|request| {
+        let hangs = request.method() == "GET";
+        async move { if hangs { pending().await } else { reply(201, &[], "made") } }
     })
     .await;
     fixture.register(backend.port).await;
