@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus::conformance::{Cluster, Harness};
+use consensus::conformance::{Checker, Cluster, Harness, n};
 use consensus::{Consensus, ReadLevel, Role};
 use consensus_dispatch::{ProtocolName, dispatch};
 
@@ -52,11 +52,14 @@ fn is_outvoted<P: Consensus + Clone>() {
         node.disk = snapshot;
         (node.state_durable, node.state) = (0, Vec::new());
     }
+    // The loss is intended, and the checker would stop the cluster for it. From here on it judges only the new history.
+    cluster.checker = Checker::default();
+    cluster.checker.byzantine.insert(n(leader));
     others.iter().for_each(|id| cluster.restart(*id));
     cluster.run_for(A_WHILE);
     cluster.heal();
     cluster.run_for(A_WHILE);
-    assert!(cluster.node(leader).core.diverged_at().is_some(), "{}", P::NAME);
+    assert!(cluster.node(leader).core.diverged_at().is_some(), "{}: {}", P::NAME, cluster.describe());
     assert!(others.iter().all(|id| cluster.node(*id).core.diverged_at().is_none()));
 }
 
