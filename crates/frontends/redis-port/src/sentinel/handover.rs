@@ -2,13 +2,12 @@
 //!
 //! node-redis destroys its connection as soon as it hears of another master, and would lose a job that has just been popped.
 //! A master that stops is named until it has drained its connections. One that goes on running pauses its writes while clients move.
-//! One that is silent may only be paused, so it stays named for a while too.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use rpc::{CallError, Cause, Codec, Method};
+use rpc::{Codec, Method};
 use sim_hooks::{planted, reached};
 use tokio::time::{Instant, sleep};
 use types::NodeId;
@@ -26,11 +25,10 @@ pub(crate) const IS_DRAINING: Method<String, bool> =
 pub(crate) const PAUSE_WRITES: Method<String, ()> =
     Method::new("redis.pause-writes", Codec::WIRE, Codec::EMPTY);
 
-/// How long the old master gets for each answer.
+/// A frozen master delays the news of its successor by this much.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Neither a silent master nor one client that takes no replies may keep the others from the new master. With the election timeout, this
-/// outlasts a pause of three seconds.
+/// One client that takes no replies must not keep the others from the new master.
 const HOLD_MAX: Duration = Duration::from_secs(3);
 
 /// In this time, the writes in progress must finish, and clients must hear of the new master and leave. A busy process with
@@ -105,16 +103,11 @@ pub(super) fn named_master(hub: &Hub) -> Option<Endpoint> {
 
 /// Prepares `old` for its clients to leave. Returns false if it must stay the named master for now.
 async fn release(hub: &Hub, old: NodeId, successor: Option<NodeId>) -> bool {
-    match ask_if_draining(hub, old).await {
-        Ok(false) => {}
-        Ok(true) => {
-            reached!("Sentinel names a stopping master until it has drained");
-            return false;
-        }
-        // It may wake with replies in hand. A client that had left would lose a popped job, or repeat a write that has run.
-        Err(CallError::NotSent(Cause::TimedOut) | CallError::Unknown(Cause::TimedOut)) => return false,
-        // It has ended, or is of an earlier release.
-        Err(_) => return true,
+    // One that cannot answer, or is of an earlier release, is not waited for.
+    let Some(is_draining) = ask_if_draining(hub, old).await else { return true };
+    if is_draining {
+        reached!("Sentinel names a stopping master until it has drained");
+        return false;
     }
     if !has_listeners(hub) {
         return true;
@@ -135,12 +128,12 @@ fn has_listeners(hub: &Hub) -> bool {
     hub.shards().count() == 1 && hub.clients().iter().any(|client| client.profile().follows_sentinel)
 }
 
-async fn ask_if_draining(hub: &Hub, member: NodeId) -> Result<bool, CallError> {
+async fn ask_if_draining(hub: &Hub, member: NodeId) -> Option<bool> {
     if member == hub.member() {
-        return Ok(is_draining(hub));
+        return Some(is_draining(hub));
     }
     if !hub.host.rpc().is_enabled() || !hub.is_up(member) {
-        return Err(CallError::NotSent(Cause::Disconnected));
+        return None;
     }
-    hub.host.rpc().call(member, &IS_DRAINING, &hub.name, ASK_TIMEOUT).await
+    hub.host.rpc().call(member, &IS_DRAINING, &hub.name, ASK_TIMEOUT).await.ok()
 }
