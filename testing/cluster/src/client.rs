@@ -34,6 +34,12 @@ impl Client {
     /// The command, for arguments of any kind.
     pub fn bare(&self) -> Command {
         let mut command = Command::new(&self.program);
+        // The developer's shell may have the settings of another cluster.
+        for name in std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
+            if name.starts_with("ALTHING_") || name.starts_with("ETCDCTL_") {
+                command.env_remove(name);
+            }
+        }
         command.envs(self.variables.iter().cloned()).args(["--endpoints", &self.endpoints]);
         command
     }
