@@ -35,7 +35,7 @@ const JOBS: &[(&str, &[&str])] = &[
     ("Start a local cluster", &["dev"]),
     ("Find out what is wrong", &["doctor"]),
     ("Find a slow command", &["trace list --min-duration 250ms"]),
-    ("Mend stuck locks and work", &["work"]),
+    ("Mend stuck locks and work", &["work list"]),
     ("Check before a restart", &["members can-stop NAME --wait 10m"]),
     ("Change a setting", &["init --set KEY=VALUE", "deploy --restart"]),
     ("Replace a dead member", &["members replace NAME --peer-urls URL"]),
@@ -136,8 +136,13 @@ mod tests {
     fn every_example_is_a_valid_command_line() {
         let mut root = command();
         let steps = JOBS.iter().flat_map(|(_, steps)| *steps);
+        let values = [
+            ("TIME", "2027-01-31T12:00:00Z"),
+            ("URL", "http://n2:2380"),
+            ("KEY=VALUE", "snapshot-count=5000"),
+        ];
         let jobs = steps.map(|step| {
-            format!("althing {step}").replace("TIME", "2027-01-31T12:00:00Z").replace("URL", "http://n2:2380")
+            values.iter().fold(format!("althing {step}"), |line, (name, value)| line.replace(name, value))
         });
         for line in EXAMPLES.lines().map(str::to_owned).chain(jobs) {
             let line = line.split(['<', '>']).next().unwrap().replace("\"$ID\"", "id");
