@@ -108,7 +108,7 @@ pub fn set_name_server_silent(is_silent: bool) {
     with(|kernel| kernel.is_name_server_silent = is_silent);
 }
 
-/// Blocks whoever opens or examines a path through a directory with this name, as a hard NFS mount does without its server. `None` mends it.
+/// Blocks each thread that opens or examines a path through a directory with this name, as a hard NFS mount does without its server. `None` mends it.
 pub fn set_hung_share(directory: Option<&'static str>) {
     with(|kernel| kernel.disks.hung_share = directory);
 }

@@ -292,7 +292,8 @@ impl Starts {
         let connected = state.rival_of(member, process);
         let rival = connected.map(|since| {
             let counters = state.metrics.of(member);
-            let (is_reached, answered) = (counters.is_connected(), Time(counters.answered_probe.get()));
+            let is_reached = counters.is_connected();
+            let answered = Time(counters.answered_probe.get());
             Rival { connected_for: since.elapsed(), is_reached, answered }
         });
         planted!(CloneReplacesMember => let rival = rival.filter(|_| false));
@@ -437,7 +438,8 @@ impl State {
             self.metrics.all().into_iter().filter(|(member, it)| it.is_connected() && has_lane(*member));
         let answered =
             BTreeMap::from_iter(connected.map(|(member, it)| (member, Time(it.answered_probe.get()))));
-        let (now, membership) = (self.now(), &self.membership);
+        let now = self.now();
+        let membership = &self.membership;
         let is_quorum = |alive: &[NodeId]| membership.is_quorum(|member| alive.contains(&member));
         decide(&mut self.table, Contacts { now, me, answered: &answered, is_quorum: &is_quorum })
     }

@@ -23,7 +23,7 @@ impl Keyspaces {
     /// As for [`create`](Keyspaces::create), or a restore is running, which may bring its own.
     pub fn provide_system(&self) -> BoxFuture<'_, Result<(), KeyspaceError>> {
         Box::pin(async move {
-            // Whoever waits for a restart or a restore of `system` must not also wait for a quorum of group 0.
+            // A request that waits for a restart or a restore of `system` must not also wait for a quorum of group 0.
             let is_restarting = self.is_starting() && self.stored_catalog()?.1.keyspace(SYSTEM).is_some();
             if self.locate(SYSTEM).is_some() || is_restarting || self.is_read_only() {
                 return Ok(());

@@ -38,7 +38,8 @@ fn run(mut rng: Rng, steps: &mut Steps) -> Verdict {
     let mut stretches: Vec<Stretch> = Vec::new();
     let (mut now_ms, mut during_outage, mut failed) = (0, 0, 0);
     while now_ms < END_MS {
-        let (now, is_up) = (Time(0) + Duration::from_millis(now_ms), !OUTAGE_MS.contains(&now_ms));
+        let now = Time(0) + Duration::from_millis(now_ms);
+        let is_up = !OUTAGE_MS.contains(&now_ms);
         let (outcome, change) = match breaker.admit(now) {
             Ok(permit) => (if is_up { ANSWERED } else { FAILED }, breaker.report(now, permit, is_up)),
             Err(_) => (REFUSED, None),

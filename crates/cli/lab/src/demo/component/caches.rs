@@ -83,7 +83,8 @@ fn set(shard: &mut Shard, steps: &mut Steps, at_ms: u64, client: &str, price: u6
 
 /// Returns the number of hits, and the most pages that the cache has held.
 fn serve(policy: &str, requests: &[u64]) -> (u64, u64) {
-    let (mut shard, content) = (Shard::new(), "x".repeat(PAGE_BYTES));
+    let mut shard = Shard::new();
+    let content = "x".repeat(PAGE_BYTES);
     let store = |shard: &mut Shard, page: u64| shard.run(&format!("SET page:{page:03} {content}"));
     // The limit is in bytes, and a key takes more than its value.
     (0..PAGES_THAT_FIT).for_each(|page| drop(store(&mut shard, page)));

@@ -45,7 +45,8 @@ struct Verdict {
 
 impl Component {
     pub(super) fn play(&self, seed: Option<u64>) -> Demo {
-        let (seed, mut steps) = (seed.unwrap_or(SEED), Steps::default());
+        let seed = seed.unwrap_or(SEED);
+        let mut steps = Steps::default();
         let Verdict { holds, findings } = (self.run)(Rng::new(seed), &mut steps);
         let legend = format!("The lines with │ come from {}, on a simulated clock.", self.part);
         let mut paragraphs = vec![format!("{}.\n{}", self.summary, wrap(&legend, ""))];
