@@ -1,6 +1,6 @@
 //! Three members with the largest Redis keyspace that their memory admits, through all routine work, under steady overwrites.
 //!
-//! It gives the figures of `reliability/tested-sizes.md`. It fails if a write is refused, or a key or a lease is lost.
+//! It fails if a write is refused, or a key or a lease is lost.
 
 mod clients;
 mod gauges;
