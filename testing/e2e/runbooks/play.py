@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import time
@@ -95,6 +96,8 @@ def last_logs(root: Path) -> str:
 
 def main() -> None:
     """Reads its task from standard input, and prints a line of JSON for each step. A failed comment or a timeout ends the scene."""
+    # A run in the background inherits an ignored SIGINT. Its programs would ignore the pages' Ctrl-C too.
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
     task = json.load(sys.stdin)
     root = Path(task["root"])
     prepare(root, task["programs"])
