@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use etcd_machine::Revision;
 use futures_util::future::select_all;
 use futures_util::{FutureExt, StreamExt};
 use keyspace_catalog::{Catalog, Group, GroupId, Keyspace, Replica};
@@ -21,7 +22,7 @@ use types::NodeId;
 
 use crate::cluster::Keyspaces;
 use crate::directory::{self, ReplicaDirectory};
-use crate::error::GroupFailure;
+use crate::error::{GroupFailure, KeyspaceError};
 use crate::group::RunningGroup;
 use crate::group_config::group_config;
 use crate::loading::{Load, Loading};
@@ -80,6 +81,7 @@ struct Starting {
     shard: usize,
     replica: Replica,
     hosts: Arc<ReplicaHosts>,
+    fence_floor: Revision,
 }
 
 /// The outer error is a panic.
@@ -171,7 +173,10 @@ impl Host {
                 self.apply_options(&catalog).await;
             }
             let stored = self.update_files(&catalog).await?;
-            self.start_missing(&catalog, &stored, is_current).await;
+            if self.start_missing(&catalog, &stored, is_current).await.is_err() {
+                self.followed = None;
+                return Ok(false);
+            }
         }
         if is_current {
             self.keyspaces.0.running.send_modify(|running| running.catalog = Some(Arc::new(catalog)));
@@ -236,7 +241,14 @@ impl Host {
     }
 
     /// Starts the replicas that should run and do not. All members take them in the same order, so a new group soon has a quorum.
-    async fn start_missing(&mut self, catalog: &Catalog, stored: &[ReplicaDirectory], is_current: bool) {
+    ///
+    /// Fails, and starts none, if group 0's state cannot be read.
+    async fn start_missing(
+        &mut self,
+        catalog: &Catalog,
+        stored: &[ReplicaDirectory],
+        is_current: bool,
+    ) -> Result<(), KeyspaceError> {
         let (keyspaces, mut jobs) = (self.keyspaces.clone(), Vec::new());
         let is_restart = keyspaces.0.running.borrow().catalog.is_none() && self.loading.replicas().is_empty();
         let mut loads = Vec::new();
@@ -251,7 +263,8 @@ impl Host {
                 let may_start =
                     |key| !self.left.contains(&key) && self.restarts.get(&key).is_none_or(Restart::is_due);
                 if let Some(replica) = replica.filter(|replica| may_start((group.id, *replica))) {
-                    queue.extend(self.prepare(catalog, keyspace, shard, replica));
+                    let fence_floor = keyspaces.fence_floor(&keyspace.name)?;
+                    queue.extend(self.prepare(catalog, keyspace, shard, replica, fence_floor));
                 }
             }
         }
@@ -259,7 +272,7 @@ impl Host {
             self.begin_loading(loads).await;
         }
         if jobs.is_empty() {
-            return;
+            return Ok(());
         }
         let pause = if jobs.len() > LISTED_GROUPS_MAX { PUBLISH_INTERVAL } else { Duration::ZERO };
         let jobs = Vec::from_iter(jobs.into_iter().map(|starting| starting.open(keyspaces.clone())));
@@ -274,6 +287,7 @@ impl Host {
         }
         self.publish_groups();
         self.log_each(&started, "started a group");
+        Ok(())
     }
 
     async fn begin_loading(&mut self, replicas: Vec<Starting>) {
@@ -320,12 +334,14 @@ impl Host {
     /// Takes in a replica that was opened. Returns its group if it runs.
     fn add(&mut self, starting: Starting, outcome: Opened) -> Option<GroupId> {
         let (name, options) = (&starting.keyspace().name.clone(), start_options(starting.keyspace()));
-        let Starting { model, catalog, id, shard, replica, hosts } = starting;
+        let Starting { model, catalog, id, shard, replica, hosts, fence_floor } = starting;
         match outcome {
             Ok(Ok(Started { node, handle })) => {
                 let local = LocalReplica { model: model.name(), keyspace: name.clone(), shard, handle };
                 let group = Arc::new(RunningGroup::new(id, replica, node.handle(), local));
-                self.keyspaces.apply_fence_floor(&group);
+                if let Some(store) = group.kv() {
+                    store.set_fence_floor(fence_floor);
+                }
                 group.node.set_full_member(catalog.is_full_member(replica.member));
                 self.replicas.insert(id, Hosted { node, group, options, catalog, hosts });
                 return Some(id);
@@ -390,6 +406,7 @@ impl Host {
         keyspace: &Keyspace,
         shard: usize,
         replica: Replica,
+        fence_floor: Revision,
     ) -> Option<Starting> {
         let Some(model) = self.keyspaces.model(&keyspace.model).cloned() else {
             tracing::error!(
@@ -408,6 +425,7 @@ impl Host {
             shard,
             replica,
             hosts,
+            fence_floor,
         })
     }
 

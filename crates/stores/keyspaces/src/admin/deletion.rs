@@ -11,7 +11,6 @@ use crate::cluster::{Keyspaces, unavailable};
 use crate::error::KeyspaceError;
 use crate::etcd_model::ETCD;
 use crate::fork::{self, ForkCause};
-use crate::group::RunningGroup;
 use crate::model::RESTORING_OPTION;
 
 /// Is answered with the number of branches that stay prepared in the member's replica of a keyspace.
@@ -85,16 +84,17 @@ impl Keyspaces {
         Ok(())
     }
 
-    /// Tells a replica that has started of an earlier keyspace of its name.
-    pub(crate) fn apply_fence_floor(&self, group: &RunningGroup) {
-        let Some(store) = group.kv() else { return };
-        // Where the record cannot be read, a floor that is too high is the safe answer.
-        store.set_fence_floor(match self.record(&floor_record(&group.keyspace)) {
-            Ok(record) if record.generation == 0 => 0,
-            Ok(record) => Revision::from_bytes(record.bytes).unwrap_or_else(|_| current_floor()),
-            Err(_) if self.0.default.version().has(Feature::LeasedTransactions) => current_floor(),
-            Err(_) => 0,
-        });
+    /// The revision above the fences of an earlier keyspace of this name; 0 if there was none.
+    ///
+    /// # Errors
+    /// Group 0's state cannot be read, as while a checkpoint replaces it.
+    pub(crate) fn fence_floor(&self, name: &str) -> Result<Revision, KeyspaceError> {
+        let record = self.record(&floor_record(name))?;
+        if record.generation == 0 {
+            return Ok(0);
+        }
+        // For a damaged record, a floor that is too high is the safe answer.
+        Ok(Revision::from_bytes(record.bytes).unwrap_or_else(|_| current_floor()))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api_types::fork::Restored;
-use etcd_machine::{BranchCommand, Command, KvError, Prepare};
+use etcd_machine::{BranchCommand, Command, KvError, Prepare, PutRequest};
 use keyspaces::{ETCD, Keyspaces, SYSTEM};
 use node::Version;
 
@@ -54,6 +54,34 @@ async fn a_keyspace_that_a_backup_lacks_goes_on_above_the_lost_one() {
         for store in [system.kv().unwrap().clone(), create(&keyspaces).await] {
             store.pass_fence_floor(TIMEOUT).await.unwrap().unwrap();
             assert!(store.revision() > 1 << 32, "{is_system_early}");
+        }
+    }
+}
+
+#[sim_test::test(multi_thread)]
+async fn a_replica_that_starts_while_group_0_installs_a_checkpoint_raises_no_revision() {
+    let mut members = Members::start_with(3, |config| {
+        config.checkpoint_entries = 10;
+        config.retained_entries = 2;
+        config.stall_grace = Duration::ZERO;
+    })
+    .await;
+    let keyspaces = members.at(0);
+    until(async || keyspaces.default_store().version() == Version::SUPPORTED).await;
+    for number in 0..8 {
+        keyspaces.ensure(&format!("k{number}"), ETCD).await.unwrap();
+    }
+    for _ in 0..12 {
+        members.stop(2).await;
+        for _ in 0..25 {
+            let put = PutRequest { key: "k".into(), ..PutRequest::default() };
+            keyspaces.default_store().propose(Command::Put(put), TIMEOUT).await.unwrap();
+        }
+        members.spawn(2);
+        until(async || members.at(2).groups().len() == 9).await;
+        for store in members.at(2).groups().iter().filter_map(|group| group.kv()) {
+            store.pass_fence_floor(TIMEOUT).await.unwrap().unwrap();
+            assert!(store.revision() < 1 << 32);
         }
     }
 }

@@ -21,11 +21,17 @@ pub struct Members {
     pub running: Vec<Option<(Runner, Node)>>,
     cluster: Cluster,
     directory: tempfile::TempDir,
+    adjust: fn(&mut Config),
 }
 
 impl Members {
     pub async fn start(count: usize) -> Members {
         Members::plan(count).started().await
+    }
+
+    /// Members whose configuration `adjust` changes.
+    pub async fn start_with(count: usize, adjust: fn(&mut Config)) -> Members {
+        Members { adjust, ..Members::plan(count) }.started().await
     }
 
     /// Members whose data directories an earlier process has made.
@@ -41,6 +47,7 @@ impl Members {
             running: (0..count).map(|_| None).collect(),
             cluster: Cluster::new((0..count).map(member).collect(), "test").unwrap(),
             directory: tempfile::tempdir().unwrap(),
+            adjust: |_| {},
         }
     }
 
@@ -53,7 +60,10 @@ impl Members {
     }
 
     fn config(&self, index: usize) -> Config {
-        Config::new(format!("n{index}"), self.cluster.clone(), Storage::Directory(self.data_dir(index)))
+        let storage = Storage::Directory(self.data_dir(index));
+        let mut config = Config::new(format!("n{index}"), self.cluster.clone(), storage);
+        (self.adjust)(&mut config);
+        config
     }
 
     pub fn data_dir(&self, index: usize) -> PathBuf {
