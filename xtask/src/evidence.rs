@@ -67,6 +67,12 @@ pub struct EvidenceArgs {
     /// In `sim`, run only this protocol, and keep the results of the others; repeatable
     #[arg(long = "protocol", value_name = "NAME", value_parser = PossibleValuesParser::new(campaigns::protocol_names()))]
     protocols: Vec<String>,
+    /// In `cluster`, give every seed this workload, for a service that lacks seeds; repeatable
+    #[arg(long = "workload", value_name = "NAME", value_parser = PossibleValuesParser::new(maturity::workloads()))]
+    workloads: Vec<String>,
+    /// In `cluster`, give every seed only mild troubles
+    #[arg(long)]
+    mild: bool,
 }
 
 impl EvidenceArgs {
@@ -160,6 +166,8 @@ pub fn run_row(row: &'static Row) -> anyhow::Result<()> {
         commit: None,
         minutes: CAMPAIGN_MINUTES_MAX,
         protocols: Vec::new(),
+        workloads: Vec::new(),
+        mild: false,
     })
 }
 
@@ -316,6 +324,8 @@ mod tests {
             ("--minutes 0", false),
             ("sim --protocol raft --protocol archive", true),
             ("sim --protocol none", false),
+            ("cluster --workload sagas --workload eventual --mild", true),
+            ("cluster --workload lock-races", false),
         ] {
             let words = ["evidence"].into_iter().chain(line.split_whitespace());
             assert_eq!(Line::try_parse_from(words).is_ok(), is_accepted, "{line}");

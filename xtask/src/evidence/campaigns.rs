@@ -22,7 +22,7 @@ const SEEDS_MAX: &str = "1000000000";
 const CONSENSUS_MINUTES: u32 = 5;
 
 /// How long each of the simulator's other protocols runs.
-const ALGORITHM_MINUTES: u32 = 1;
+const ALGORITHM_MINUTES: u32 = 2;
 
 /// The exit code of `althing sim` when it has found nothing until it was interrupted.
 const INTERRUPTED: i32 = 130;
@@ -76,7 +76,7 @@ impl Runner {
     ) -> anyhow::Result<Outcome> {
         let has_passed = match self {
             Runner::Protocols => protocols(programs.path(Program::Althing), commit, args),
-            Runner::Cluster => return cluster(programs.path(Program::SimCluster), commit, args.minutes),
+            Runner::Cluster => return cluster(programs.path(Program::SimCluster), commit, args),
             Runner::Nemesis => nemesis(programs, commit, args.minutes),
         }?;
         Ok(Outcome { has_passed, ..Outcome::default() })
@@ -117,10 +117,11 @@ fn protocol_runs(minutes_max: u32) -> impl Iterator<Item = (Vec<&'static str>, u
     consensus.chain(others).map(move |(run, minutes)| (run, minutes.min(minutes_max)))
 }
 
-fn cluster(sim_cluster: &Path, commit: &str, minutes: u32) -> anyhow::Result<Outcome> {
+fn cluster(sim_cluster: &Path, commit: &str, args: &EvidenceArgs) -> anyhow::Result<Outcome> {
     let begun = Begun::now();
     let mut search = Command::new(sim_cluster);
-    search.args(["--minutes", &minutes.to_string(), "--keep-going", "--json"]);
+    search.args(["--minutes", &args.minutes.to_string(), "--keep-going", "--json"]);
+    search.args(pinned_choices(&args.workloads, args.mild));
     let finished = command::tee(search)?;
     let (campaign, is_whole) = read_cluster(&finished.output, &begun);
     let threads = std::thread::available_parallelism()?.get() as u64;
@@ -129,6 +130,14 @@ fn cluster(sim_cluster: &Path, commit: &str, minutes: u32) -> anyhow::Result<Out
     ensure!(is_whole, "sim-cluster ended with {}, and without a summary of its seeds", finished.status);
     let coverage = Coverage::read(&finished.output).context("sim-cluster has not named its marks")?;
     Ok(Outcome { has_passed: is_clean && finished.status.success(), coverage, ..Outcome::default() })
+}
+
+/// The options of `sim cluster` that pin these choices. The seeds stay small, and still draw their features and faults.
+fn pinned_choices(workloads: &[String], is_mild: bool) -> Vec<&str> {
+    let size = (is_mild || !workloads.is_empty()).then_some(["--with", "small"]);
+    let mildness = is_mild.then_some(["--with", "mild"]);
+    let services = workloads.iter().map(|name| ["--service", name]);
+    size.into_iter().chain(mildness).chain(services).flatten().collect()
 }
 
 /// Also returns whether the summary counts the seeds that were read.
@@ -208,7 +217,14 @@ warning: seed 7 is still running
         for name in simulation::PROTOCOLS {
             assert_eq!([minutes(name, 15), minutes(name, 2)], [5, 2]);
         }
-        assert_eq!(minutes("swim", 15), 1);
+        assert_eq!(minutes("swim", 15), 2);
+    }
+
+    #[test]
+    fn a_campaign_pins_only_what_was_asked_for() {
+        assert!(pinned_choices(&[], false).is_empty());
+        assert_eq!(pinned_choices(&[], true).join(" "), "--with small --with mild");
+        assert_eq!(pinned_choices(&["sagas".to_owned()], false).join(" "), "--with small --service sagas");
     }
 
     #[test]

@@ -3,6 +3,8 @@
 pub mod sections;
 mod services;
 
+use std::collections::BTreeSet;
+
 use report::campaign::{Campaign, Kind};
 
 pub use self::services::{CLIENT_FAULTS, SERVICES};
@@ -66,6 +68,11 @@ enum Gap {
 /// Whether a criterion depends on this row of the table of checks.
 pub fn needs(row: &str) -> bool {
     rows().any(|name| name == row)
+}
+
+/// The workloads of `sim cluster` whose seeds count for a service.
+pub fn workloads() -> BTreeSet<&'static str> {
+    SERVICES.iter().flat_map(|it| it.workloads).copied().collect()
 }
 
 fn rows() -> impl Iterator<Item = &'static str> {
