@@ -15,7 +15,7 @@ use crate::traffic::Traffic;
 
 const BACKENDS: usize = 2;
 
-/// Starts the site's backends, which run until this process ends, and adds their route.
+/// Starts the site's backends, which run until this process ends, and adds their routes. One has the defaults of a route from nginx.
 pub fn add_site(cluster: &Cluster) -> anyhow::Result<()> {
     let admin = cluster.admin();
     for _ in 0..BACKENDS {
@@ -30,7 +30,10 @@ pub fn add_site(cluster: &Cluster) -> anyhow::Result<()> {
             admin.run(&format!("service register web --id {port} --address 127.0.0.1 --port {port}"))
         })?;
     }
-    eventually(|| admin.run("route add web --host web.test --service web")).map(drop)
+    for route in ["search --path /search --defaults nginx", "web"] {
+        eventually(|| admin.run(&format!("route add {route} --host web.test --service web")))?;
+    }
+    Ok(())
 }
 
 /// Sends the site's traffic through `althing gateway`. etcd's clients go through it too, for HTTP/2.

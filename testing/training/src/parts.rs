@@ -41,7 +41,7 @@ const LOADS: [(&str, &str, Connect, f64); 14] = [
     ("Redis reads", "redis", redis::reads, 2.0),
     ("Redis scripts", "redis", redis::scripts, 0.5),
     ("Redis without a disk", "volatile", redis::pipelines, 1.0),
-    ("Redis shards", "sharded", redis::shards, 1.0),
+    ("Redis shards", "sharded", redis::shards, 2.0),
     ("eventual", "cart", redis::eventual, 0.25),
     ("memcached", "memcached", memcached::cache, 1.0),
     ("ZooKeeper", "zookeeper", zookeeper::nodes, 1.0),

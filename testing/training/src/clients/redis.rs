@@ -102,11 +102,13 @@ pub fn eventual(server: SocketAddr) -> anyhow::Result<Operation> {
     mixed(server, EVENTUAL, || 1)
 }
 
-/// Writes to one slot of a sharded keyspace, and tries another slot whenever the member redirects it.
+/// Writes and reads one slot of a sharded keyspace, and tries another slot whenever the member redirects it.
 pub fn shards(server: SocketAddr) -> anyhow::Result<Operation> {
     let (mut connection, mut tag) = (Connection::to(server)?, rand::random::<u16>());
     Ok(Box::new(move || {
-        connection.send([vec!["SET", &format!("{{{tag}}}:{}", key_number()), &value()]])?;
+        let key = format!("{{{tag}}}:{}", key_number());
+        let value = value();
+        connection.send([if rand::random() { vec!["SET", &key, &value] } else { vec!["GET", &key] }])?;
         match connection.read()? {
             Reply::Error(error) if error.starts_with("MOVED ") => tag = rand::random(),
             Reply::Error(error) => bail!(error),
