@@ -13,6 +13,7 @@ use redis_store::Mode;
 use sim_hooks::{knob, reached};
 
 use crate::batches::{Failure, execute};
+use crate::pipeline::may_write;
 use crate::session::{Session, Watches};
 use crate::sharded::slot_of_keys;
 
@@ -93,7 +94,7 @@ pub(crate) async fn finish_refused(
             && !search.go_on(refusal).await
         {
             session.is_in_doubt |= watches > 0;
-            append_error(&mut outcome, &SLOT_MOVING);
+            refuse_steps(session, &mut outcome, 1, &SLOT_MOVING);
             continue;
         }
         follow_layout(session).await;
@@ -119,7 +120,7 @@ pub(crate) async fn finish_refused(
                 outcome.append(part);
             }
             // Earlier steps have run, so each of the others is told that it has not.
-            Err(Failure::Refused(error)) => pending.iter().for_each(|_| append_error(&mut outcome, &error)),
+            Err(Failure::Refused(error)) => refuse_steps(session, &mut outcome, pending.len(), &error),
             Err(Failure::Unknown) => return Err(Failure::Unknown),
         }
     }
@@ -195,6 +196,16 @@ fn split(commands: &Commands) -> Vec<Step> {
         }
     }
     steps
+}
+
+/// Answers the next `count` steps with `error`. If the client would not see that for a write, all later steps are refused too, and
+/// the connection ends. Otherwise a later success would imply that the write has run.
+fn refuse_steps(session: &mut Session, outcome: &mut Outcome, count: usize, error: &Error) {
+    let pending = session.pipeline.steps.get(outcome.ends.len()..).unwrap_or_default();
+    let is_hidden = pending.iter().take(count).any(|step| step.is_muted && may_write(step.spec));
+    reached!("a write without a reply is refused while its slot moves", if is_hidden);
+    session.is_closing |= is_hidden;
+    (0..if is_hidden { pending.len() } else { count }).for_each(|_| append_error(outcome, error));
 }
 
 fn append_error(whole: &mut Outcome, error: &Error) {

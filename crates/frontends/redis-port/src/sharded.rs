@@ -14,7 +14,7 @@ use types::sync::lock;
 use crate::batches::{Failure, execute};
 use crate::delivery::{deliver_invalidations, fail, fail_traced};
 use crate::moves::{PAUSE_MAX, WAIT_MAX, follow_layout};
-use crate::pipeline::is_subscription;
+use crate::pipeline::{is_subscription, may_write};
 use crate::recording;
 use crate::session::Session;
 use crate::shards::Shards;
@@ -101,6 +101,9 @@ pub(crate) async fn run(session: &mut Session, spec: &Spec, args: &[&[u8]]) {
             Ok(Attempt::Outdated) if started.elapsed() < WAIT_MAX => {
                 tokio::time::sleep(PAUSE_MAX).await;
                 follow_layout(session).await;
+            }
+            Ok(Attempt::Outdated) if session.is_muted && may_write(spec) => {
+                break Err(Failure::Refused(Error::RESHARDING));
             }
             Ok(Attempt::Outdated) => {
                 out.error(&Error::RESHARDING);

@@ -48,7 +48,11 @@ async fn dispatch(session: &mut Session, args: &[&[u8]], out: &mut Output) -> Re
         ("acl", "cat") => catalog::list_categories(&args[2..], out)?,
         ("acl", "users") => out.bulks(session.login.user_names()?.iter().map(String::as_bytes)),
         ("acl", subcommand) if subcommand != "whoami" => {
-            Box::pin(acl::run(session, subcommand, args, out)).await?
+            let result = Box::pin(acl::run(session, subcommand, args, out)).await;
+            // Only the close can tell this client that its change may be missing.
+            session.is_closing |=
+                result.is_err() && session.is_muted && matches!(subcommand, "setuser" | "deluser");
+            result?
         }
         ("cluster", subcommand) => topology::cluster(&session.hub, &session.shards, subcommand, args, out)?,
         ("sentinel", subcommand) => sentinel::commands::run(session, subcommand, args, out)?,
