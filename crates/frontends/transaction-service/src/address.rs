@@ -46,6 +46,9 @@ pub enum ChannelBinding {
     Require,
 }
 
+/// The parameters that release 0.7.0 refuses, normalized.
+const SINCE_VERSION_7: [&str; 4] = ["requireauth", "sslcertmode", "minprotocolversion", "maxprotocolversion"];
+
 /// The methods of libpq's `require_auth`.
 const LOGIN_METHODS: [&str; 7] = ["none", "password", "md5", "scram-sha-256", "gss", "sspi", "oauth"];
 
@@ -79,6 +82,8 @@ pub struct Address {
     pub connect_timeout: Duration,
     /// Whether cluster version 1 cannot read this URL.
     pub is_extended: bool,
+    /// Whether cluster version 6 cannot read it.
+    pub needs_version_7: bool,
     asked_ssl_mode: Option<SslMode>,
     has_ca: bool,
     redacted: String,
@@ -112,6 +117,7 @@ impl Address {
         let mut address = Address {
             kind,
             is_extended: hosts.len() > 1 || bare != text || url.scheme().contains(['+', '2']),
+            needs_version_7: false,
             hosts,
             user: decode(url.username())?,
             password: url.password().map(decode).transpose()?,
@@ -162,6 +168,7 @@ impl Address {
         for (name, value) in url.query_pairs() {
             self.is_extended |=
                 name != "sslmode" || !matches!(&*value, "disable" | "require" | "verify-full");
+            self.needs_version_7 |= SINCE_VERSION_7.contains(&normalized(&name).as_str());
             self.set(&normalized(&name), &value).map_err(|why| match may_be_password {
                 true => format!("a parameter of the URL {why}; {ESCAPE_ADVICE}"),
                 false => format!("the URL's parameter {name} {why}"),
@@ -363,6 +370,12 @@ mod tests {
         assert_eq!(parse("sslcertmode=require").unwrap().ssl_mode(), SslMode::Require);
         assert!(parse("min_protocol_version=3.0&max_protocol_version=latest").is_ok());
         assert!(parse("min_protocol_version=3.2").is_err());
+        for query in
+            ["require_auth=md5", "sslcertmode=allow", "min_protocol_version=3.0", "max_protocol_version=3.2"]
+        {
+            assert!(parse(query).unwrap().needs_version_7, "{query}");
+        }
+        assert!(!parse("channel_binding=require").unwrap().needs_version_7);
     }
 
     #[test]

@@ -8,11 +8,11 @@ use std::time::Duration;
 use http::StatusCode;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
-use service_kit::ApiError;
+use service_kit::{ApiError, Feature};
 use sim_hooks::{planted, reached};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::message::Reply;
+use super::message::{Call, Reply};
 use super::view;
 use crate::evidence::{self, cannot_tell, lost_outcome};
 use crate::live::{Live, Silence};
@@ -48,6 +48,25 @@ pub fn read_named<'d, D: Deserializer<'d>>(input: D) -> Result<Option<Transactio
         .map(TransactionId::named)
         .transpose()
         .map_err(Error::custom)
+}
+
+/// Before cluster version 7, refuses an id that is not a plain name. A leader of 0.7.0 would refuse its repetition as invalid, although it
+/// may have committed. `id` is what [`read_chosen`] has made of the request's text.
+pub async fn check_readable(term: &Term, call: &Call, id: Option<&TransactionId>) -> Result<(), ApiError> {
+    #[derive(Deserialize)]
+    struct Chosen {
+        id: String,
+    }
+    match id {
+        Some(id)
+            if !term.host.has(Feature::KeyedCommits) && call.json::<Chosen>().await?.id != id.to_string() =>
+        {
+            Err(ApiError::invalid(
+                "this id needs cluster version 7; run `althing upgrade finalize`, or use only letters, digits, '.', '_' and '-'",
+            ))
+        }
+        _ => Ok(()),
+    }
 }
 
 pub fn reused(id: &TransactionId) -> ApiError {

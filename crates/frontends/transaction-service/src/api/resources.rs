@@ -143,6 +143,12 @@ fn configure(term: &Term, resource: &mut Resource, change: SettingsChange) -> Re
     if address.is_extended {
         term.require_extended("a URL in this form")?;
     }
+    // A leader of 0.7.0 could not read the URL, and would leave the resource's branches prepared.
+    if address.needs_version_7 && !term.host.has(Feature::KeyedCommits) {
+        return Err(ApiError::conflict(
+            "require_auth, sslcertmode and the protocol versions need cluster version 7; run `althing upgrade finalize`",
+        ));
+    }
     if resource.client_certificate.is_some() {
         if address.kind == Kind::Http || address.ssl_mode() < SslMode::Require {
             return Err(ApiError::invalid(

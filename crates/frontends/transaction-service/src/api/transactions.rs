@@ -135,6 +135,7 @@ pub async fn run(term: &Arc<Term>, identity: &Identity, call: &Call) -> Result<R
     if request.operations.is_empty() {
         return Err(ApiError::invalid("a one-shot transaction needs operations"));
     }
+    own_id::check_readable(term, call, request.id.as_ref()).await?;
     let deadline = Instant::now() + timeout(&request)?;
     let record = new_record(term, identity, &request)?;
     let (id, user, fingerprint) = (record.id.clone(), record.user.clone(), record.fingerprint.clone());
@@ -193,6 +194,7 @@ pub async fn begin(term: &Arc<Term>, identity: &Identity, call: &Call) -> Result
             "an id for begin needs cluster version 6; run `althing upgrade finalize`",
         ));
     }
+    own_id::check_readable(term, call, id.as_ref()).await?;
     let request = Create { id, protocol, concurrency, timeout_ms, retry_of, ..Create::default() };
     let mut begun = Begun { enlist, offer: Vec::new(), is_voting: false, timeout: timeout(&request)? };
     let mut fingerprint = None;
