@@ -232,7 +232,7 @@ impl Archived {
         Ok(Base { cursor, chunks: chunks.map(|chunks| chunks.map_err(failed).boxed()) })
     }
 
-    /// The time of the newest copy of a keyspace without a log.
+    /// The timeline's time of the newest copy of a keyspace without a log.
     pub(crate) fn copy_time(&self, ring: &Part) -> Option<i64> {
         self.replayer().ok()?.newest_copy(ring.id).map(|(copy, _)| copy.time_ms)
     }
@@ -244,6 +244,7 @@ impl Archived {
         let (Some(model), Some((copy, file))) = (model, self.replayer()?.newest_copy(ring.id)) else {
             return Err(unavailable(format_args!("the archive has no copy of keyspace {keyspace} yet")));
         };
-        Ok(ArchivedCopy { model, file: file.map_err(failed).boxed(), is_complete: copy.gaps.is_empty() })
+        let file = file.map_err(failed).boxed();
+        Ok(ArchivedCopy { model, file, time_ms: copy.time_ms, is_complete: copy.gaps.is_empty() })
     }
 }

@@ -53,6 +53,10 @@ pub(crate) enum Error {
     #[error("a member of the source does not answer for keyspace {keyspace}")]
     IncompletePage { keyspace: String },
     #[error(
+        "the archive has an older copy of keyspace {keyspace} than this mirror, so the mirror keeps its data"
+    )]
+    OlderCopy { keyspace: String },
+    #[error(
         "the source writes faster than the mirror follows, so a switchover would pause writes for over {round_seconds} s; reduce the \
          writes, and try again"
     )]

@@ -14,8 +14,8 @@ use crate::driver::{Failures, Session, Task};
 use crate::error::{Error, Refusal};
 use crate::protocol::{Messages, decode, unframed};
 use crate::receive::hash_of;
-use crate::relay::{Item, Kind};
-use crate::source::Source;
+use crate::relay::{Item, Kind, ReceivedCopy};
+use crate::source::{Pass, Source};
 use crate::{Mirror, RETRY_DELAY, Result};
 
 /// Rings are read whole, and then not for this long, or for this many times as long as that took.
@@ -30,6 +30,7 @@ pub(crate) struct ArchivedCopy {
     pub(crate) model: String,
     /// A backup file of that model.
     pub(crate) file: Messages,
+    pub(crate) time_ms: i64,
     /// Whether all members had answered for it.
     pub(crate) is_complete: bool,
 }
@@ -65,7 +66,7 @@ impl Mirror {
 
     /// Each page of an archive's copy of `keyspace`.
     pub(crate) fn archived_pages(&self, keyspace: &str, copy: ArchivedCopy) -> Result<Messages> {
-        let ArchivedCopy { model, file, is_complete } = copy;
+        let ArchivedCopy { model, file, is_complete, .. } = copy;
         let keyspace = keyspace.to_owned();
         let Some(paging) = self.paging(&model) else {
             return Err(Refusal::UnmirrorableModel { keyspace, model }.into());
@@ -92,35 +93,29 @@ impl Session {
     /// Reads every ring again and again. Never returns.
     pub(crate) async fn follow_rings(&self, source: &Source, failures: &Failures) {
         let mut known = KnownPages::new();
-        let mut copy_times = BTreeMap::new();
         loop {
             let begun = Instant::now();
-            let outcome = self.receive_changed_rings(source, &mut known, &mut copy_times).await;
+            let outcome = self.receive_changed_rings(source, &mut known).await;
             // A pass that has waited for a silent source says nothing about its size.
             let factor = if failures.record(Task::Pages, outcome) { REST_FACTOR } else { 0 };
             sleep(REST_MIN.max(factor * begun.elapsed())).await;
         }
     }
 
-    /// `copy_times` has the time of the archive's copy that was last read of each ring. A ring that fails does not stop the others.
-    async fn receive_changed_rings(
-        &self,
-        source: &Source,
-        known: &mut KnownPages,
-        copy_times: &mut BTreeMap<u64, i64>,
-    ) -> Result<()> {
+    /// Each of an archive's copies is read once. A ring that fails does not stop the others.
+    pub(crate) async fn receive_changed_rings(&self, source: &Source, known: &mut KnownPages) -> Result<()> {
+        let received = self.relay.received_copies(self.role.relay)?;
         let mut outcome = Ok(());
         for ring in self.copied_rings()? {
-            let copy_time = match source {
-                Source::Live(_) => None,
-                Source::Archived(archived) => match archived.copy_time(&ring) {
-                    Some(time_ms) if copy_times.get(&ring.id) != Some(&time_ms) => Some(time_ms),
-                    _ => continue,
-                },
-            };
-            match self.receive_ring(source, &ring, known, false).await {
-                Ok(()) => copy_times.extend(copy_time.map(|time_ms| (ring.id, time_ms))),
-                Err(error) => outcome = Err(error),
+            let is_received =
+                |time_ms| received.contains(&ReceivedCopy { ring: ring.id, time_ms, is_whole: true });
+            if let Source::Archived(archived) = source
+                && archived.copy_time(&ring).is_none_or(is_received)
+            {
+                continue;
+            }
+            if let Err(error) = self.receive_ring(source, &ring, known, false).await {
+                outcome = Err(error);
             }
         }
         outcome
@@ -148,7 +143,10 @@ impl Session {
         known: &mut KnownPages,
         needs_all: bool,
     ) -> Result<()> {
-        let mut pages = source.pages(self, ring).await?;
+        let Pass { mut pages, copy_ms } = source.pass(self, ring).await?;
+        if let Some(time_ms) = copy_ms {
+            self.turn().await?.begin_copy(ring, time_ms).await?;
+        }
         let hashes = known.entry(ring.id).or_default();
         let mut count = 0;
         while let Some(page) = pages.try_next().await? {
@@ -171,6 +169,9 @@ impl Session {
             count += 1;
         }
         hashes.truncate(count);
+        if let Some(time_ms) = copy_ms {
+            self.turn().await?.finish_copy(ring, time_ms).await?;
+        }
         Ok(())
     }
 

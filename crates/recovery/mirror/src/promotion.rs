@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 use types::Wire;
 
 use crate::error::{AnswerError, Error};
+use crate::pages::KnownPages;
 use crate::{Mirror, Result, protocol};
 
 /// How long a forced promotion tries to stop the old source before it takes writes.
@@ -27,7 +28,13 @@ impl Mirror {
     pub(crate) async fn force(self: &Arc<Self>, role: &Role) -> Result<()> {
         let session = self.session(role).await?;
         if !role.has_live_peer() && role.until_ms.is_none() {
-            let read_end = async { session.receive_cut(&self.source(role).await?, &|| ()).await };
+            let read_end = async {
+                let source = self.source(role).await?;
+                session.receive_cut(&source, &|| ()).await?;
+                let rings = session.receive_changed_rings(&source, &mut KnownPages::new()).await;
+                // Pages count only once a cut follows them.
+                session.receive_cut(&source, &|| ()).await.and(rings)
+            };
             let read = timeout(LAST_READ_TIMEOUT, read_end).await;
             if let Err(error) = read.unwrap_or(Err(AnswerError::TimedOut.into())) {
                 tracing::warn!("the promotion goes on without the end of the archive: {}", error.describe());

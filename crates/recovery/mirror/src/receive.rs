@@ -19,8 +19,8 @@ use crate::driver::Session;
 use crate::error::{Error, Refusal};
 use crate::parts::{default_shard, rings_of, shards_of};
 use crate::protocol::{Cursor, Fetch, Fetched, Run};
-use crate::relay::{Appender, Head, Item, Kind, PIECE_BYTES, Position, Ring};
-use crate::source::{Base, Source};
+use crate::relay::{Appender, Head, Item, Kind, PIECE_BYTES, Position, ReceivedCopy, Ring};
+use crate::source::{Base, Pass, Source};
 use crate::{RETRY_DELAY, Result};
 
 knob! {
@@ -103,7 +103,9 @@ impl Session {
             } else {
                 check_whole(&turn.appender.head, &cut);
                 let own_ms = if matches!(source, Source::Live(_)) { own_ms } else { cut.time_ms };
-                if turn.appender.head.moment.is_none_or(|last| last.own_ms != own_ms) {
+                // An archive that has ended repeats its last cut, and the pages of its last copies arrive after that.
+                let Head { moment, sequence, .. } = turn.appender.head;
+                if moment.is_none_or(|last| last.own_ms != own_ms) || self.relay.awaits_cut(sequence)? {
                     turn.appender.push_cut(Moment { source_ms: cut.time_ms, own_ms });
                 }
                 return turn.flush().await;
@@ -246,13 +248,34 @@ impl Turn<'_> {
 
     async fn copy_ring(&mut self, source: &Source, index: usize) -> Result<()> {
         let ring = self.appender.head.rings[index].part.clone();
-        let mut pages = source.pages(self.session, &ring).await?;
+        let Pass { mut pages, copy_ms } = source.pass(self.session, &ring).await?;
+        if let Some(time_ms) = copy_ms {
+            self.begin_copy(&ring, time_ms).await?;
+        }
         while let Some(body) = pages.try_next().await? {
             self.push(Item { kind: Kind::Page, shard: ring.shard.clone(), body }).await?;
             self.flush_if_large().await?;
         }
         self.appender.head.rings[index].is_copied = true;
+        if let Some(time_ms) = copy_ms {
+            self.finish_copy(&ring, time_ms).await?;
+        }
         Ok(())
+    }
+
+    /// Comes before the first page of an archive's copy. It refuses an older copy than the last, whose pages would delete the later keys.
+    pub(crate) async fn begin_copy(&mut self, ring: &Part, time_ms: i64) -> Result<()> {
+        let relay = &self.session.relay;
+        let received = relay.received_copies(self.appender.head.relay)?;
+        if received.iter().any(|it| it.ring == ring.id && it.time_ms > time_ms) {
+            return Err(Error::OlderCopy { keyspace: ring.shard.keyspace.clone() });
+        }
+        relay.store_copy(&mut self.appender, ReceivedCopy { ring: ring.id, time_ms, is_whole: false }).await
+    }
+
+    pub(crate) async fn finish_copy(&mut self, ring: &Part, time_ms: i64) -> Result<()> {
+        let copy = ReceivedCopy { ring: ring.id, time_ms, is_whole: true };
+        self.session.relay.store_copy(&mut self.appender, copy).await
     }
 }
 

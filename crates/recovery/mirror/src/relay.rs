@@ -3,7 +3,7 @@
 //! ```text
 //!   head          how far it is received        item/SEQUENCE   a step of a shard, a list of keyspaces, or rows
 //!   progress      how far it is applied         cut/SEQUENCE    the items before it make a consistent state
-//!   login, members, report, compare             item/SEQUENCE INDEX   the pieces of a large item, stored before it
+//!   login, members, copies, report, compare     item/SEQUENCE INDEX   the pieces of a large item, stored before it
 //! ```
 //!
 //! `head` and `progress` are only replaced by compare-and-set, so a deposed leader changes nothing. Sequence numbers never repeat.
@@ -31,6 +31,7 @@ const HEAD: &str = "head";
 const PROGRESS: &str = "progress";
 const LOGIN: &str = "login";
 const MEMBERS: &str = "members";
+const COPIES: &str = "copies";
 const REPORT: &str = "report";
 const COMPARE: &str = "compare";
 const ITEMS: &str = "item/";
@@ -145,8 +146,29 @@ pub(crate) struct SourceMembers {
     pub(crate) urls: Vec<String>,
 }
 
+/// The newest of an archive's copies of a ring that the relay log has begun to receive.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ReceivedCopy {
+    /// The ring's id.
+    pub(crate) ring: u64,
+    /// The timeline's time, which never goes back.
+    pub(crate) time_ms: i64,
+    /// Whether all its pages were received.
+    pub(crate) is_whole: bool,
+}
+
+/// They are not in the head, because release 0.7.0 must be able to read that.
+#[derive(Default)]
+struct ReceivedCopies {
+    /// The `Role::relay` that they belong to.
+    relay: u64,
+    copies: Vec<ReceivedCopy>,
+}
+
 types::wire_fields! {
     SourceMembers { timeline, urls }
+    ReceivedCopy { ring, time_ms, is_whole }
+    ReceivedCopies { relay, copies }
     Head { relay, sequence, bytes, moment, keyspaces, positions, rings }
     Position { shard, cursor }
     Ring { part, is_copied }
@@ -323,6 +345,29 @@ impl Relay {
 
     pub(crate) async fn set_source_members(&self, members: &SourceMembers) -> Result<()> {
         self.write(&[], vec![ops::put(MEMBERS, members.to_bytes())]).await.map(drop)
+    }
+
+    /// Those of the generation `relay`.
+    pub(crate) fn received_copies(&self, relay: u64) -> Result<Vec<ReceivedCopy>> {
+        let stored = self.get::<ReceivedCopies>(COPIES)?.value;
+        Ok(if stored.relay == relay { stored.copies } else { Vec::new() })
+    }
+
+    /// Replaces its ring's earlier copy, and flushes.
+    pub(crate) async fn store_copy(&self, appender: &mut Appender, copy: ReceivedCopy) -> Result<()> {
+        let Head { relay, rings, .. } = &appender.head;
+        let mut copies = self.received_copies(*relay)?;
+        copies.retain(|it| it.ring != copy.ring && rings.iter().any(|ring| ring.part.id == it.ring));
+        copies.push(copy);
+        appender.rows.push(ops::put(COPIES, ReceivedCopies { relay: *relay, copies }.to_bytes()));
+        self.flush(appender).await
+    }
+
+    /// Whether the row `sequence` is an item that is not applied. Only a later cut lets it be.
+    pub(crate) fn awaits_cut(&self, sequence: u64) -> Result<bool> {
+        // The progress last, since a cut's row is deleted with the progress that passes it.
+        let is_cut = !self.range(&ops::key_range(key(CUTS, sequence)))?.is_empty();
+        Ok(!is_cut && self.progress()?.value.applied() < sequence)
     }
 
     pub(crate) fn report(&self) -> Report {

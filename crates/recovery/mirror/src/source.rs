@@ -27,6 +27,14 @@ pub(crate) struct Base {
     pub(crate) chunks: Option<Messages>,
 }
 
+/// One pass over a keyspace without a log.
+pub(crate) struct Pass {
+    /// Each `Page`.
+    pub(crate) pages: Messages,
+    /// The time of the archive's copy that they come from. `None` for a running cluster.
+    pub(crate) copy_ms: Option<i64>,
+}
+
 impl Mirror {
     /// The other cluster of `role`, with the stored login and the members that were learned.
     pub(crate) async fn peer(&self, role: &Role) -> Result<Live> {
@@ -73,15 +81,16 @@ impl Source {
         Ok(Base { cursor: Cursor { group, slot, fingerprint: None }, chunks: Some(chunks) })
     }
 
-    /// Each `Page` of a keyspace without a log.
-    pub(crate) async fn pages(&self, session: &Session, ring: &Part) -> Result<Messages> {
+    pub(crate) async fn pass(&self, session: &Session, ring: &Part) -> Result<Pass> {
         match self {
             Source::Live(live) => {
                 let request = RingRequest { timeline: session.role.timeline, ring: ring.clone() };
-                live.stream(protocol::PAGES, request.to_bytes()).await
+                Ok(Pass { pages: live.stream(protocol::PAGES, request.to_bytes()).await?, copy_ms: None })
             }
             Source::Archived(archived) => {
-                session.mirror.archived_pages(&ring.shard.keyspace, archived.copy(ring)?)
+                let copy = archived.copy(ring)?;
+                let copy_ms = Some(copy.time_ms);
+                Ok(Pass { pages: session.mirror.archived_pages(&ring.shard.keyspace, copy)?, copy_ms })
             }
         }
     }

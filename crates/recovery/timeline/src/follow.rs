@@ -120,12 +120,9 @@ impl Replayer {
         })
     }
 
-    /// The last copy of the keyspace without a log that has this id, and its file.
+    /// The last copy of the keyspace without a log that has this id, and its file. Its time is the timeline's, which never goes back.
     pub fn newest_copy(&self, id: u64) -> Option<(Copy, Chunks)> {
         let copy = self.index.copied.get(&id)?.copies.last()?;
-        Some((
-            Copy { time_ms: self.index.wall_ms(copy.time_ms), ..copy.clone() },
-            self.timeline.read_base(&copy.file),
-        ))
+        Some((copy.clone(), self.timeline.read_base(&copy.file)))
     }
 }

@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use cluster::wait::PATIENCE;
@@ -191,6 +192,55 @@ fn a_mirror_of_an_archive_is_promoted_only_by_force() {
     mirror.client(&["mirror", "promote", "--force"]);
     mirror.client(&["put", "third", "3"]);
     assert_eq!(value(&mirror, "default", "first"), "1");
+}
+
+#[test]
+fn a_mirror_of_an_archive_takes_the_last_copy_of_an_eventual_keyspace_and_no_older_one() {
+    let scratch = tempfile::tempdir().unwrap();
+    let [archive, first, second] =
+        ["archive", "first", "second"].map(|name| scratch.path().join(name).display().to_string());
+    let flags = [
+        &format!("--backup-to={archive}"),
+        "--backup-continuous",
+        "--archive-interval=1s",
+        "--backup-interval=1s",
+    ];
+    let mut source = server(&flags);
+    let watcher = server(&[]);
+    let mirror = server(&[]);
+    let follow = |server: &Server, from: &str| {
+        run(&server.with_endpoint(&["mirror", "start", "--from", from])).status.success()
+    };
+    source.client(&["keyspace", "create", "carts", "--model", "eventual"]);
+    wait_for("the archive", || follow(&watcher, &archive).then_some(()));
+    let archive_key = |source: &Server, key: &str| {
+        source.client(&["put", key, "1", "--keyspace", "carts"]);
+        await_value(&watcher, "carts", key, "1");
+    };
+    for (key, copy) in [("first", &first), ("second", &second)] {
+        archive_key(&source, key);
+        source.process.signal(Signal::STOP).unwrap();
+        wait_for("a copy", || {
+            Command::new("cp").args(["-aT", &archive, copy]).status().unwrap().success().then_some(())
+        });
+        source.process.signal(Signal::CONT).unwrap();
+    }
+    archive_key(&source, "third");
+    source.stop(Signal::KILL);
+
+    // None of the three has a cut after its last copy.
+    assert!(follow(&mirror, &first) && follow(&mirror, &second));
+    await_value(&mirror, "carts", "second", "1");
+    follow(&mirror, &first);
+    wait_for("the refusal", || {
+        let error = status(&mirror)["error"].to_string();
+        (error.contains("so the mirror keeps its data") || value(&mirror, "carts", "second").is_empty())
+            .then_some(())
+    });
+    assert_eq!(value(&mirror, "carts", "second"), "1");
+    follow(&mirror, &archive);
+    mirror.client(&["mirror", "promote", "--force"]);
+    assert_eq!(["first", "second", "third"].map(|key| value(&mirror, "carts", key)), ["1"; 3]);
 }
 
 #[test]
