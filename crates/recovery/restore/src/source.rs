@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use api_types::backup::manifest::Manifest;
 use client::Client;
 use destination::{Destination, DestinationError, TlsOptions};
 use encryption::Keyring;
@@ -94,6 +95,7 @@ pub fn fetch<'a>(
         let begun = Instant::now();
         loop {
             let survey = source.survey().await?;
+            check_is_destination(source.location, &survey)?;
             let choice = match &wanted.history {
                 History::Preferred(preference) => survey.choose(wanted.when, preference)?,
                 History::OfCluster(client, scope) => choose_for(client, &survey, wanted.when, *scope).await?,
@@ -109,6 +111,17 @@ pub fn fetch<'a>(
             return fetch_choice(source, wanted, (&survey, choice), models, scratch).await;
         }
     })
+}
+
+/// A directory of `snapshot save` is a backup, but no destination lists it.
+fn check_is_destination(location: &str, survey: &Survey) -> Result<(), Failure> {
+    if !survey.holdings.all().is_empty() || !Path::new(location).join(Manifest::FILE).is_file() {
+        return Ok(());
+    }
+    Err(Failure::new(format_args!(
+        "{location} is a single backup, not the destination of an archive or of scheduled backups"
+    ))
+    .next(format_args!("start an empty cluster, and run `althing snapshot restore {location}`")))
 }
 
 impl Moment {

@@ -63,6 +63,19 @@ async fn an_empty_or_missing_destination_is_refused_and_left_alone() {
     assert_eq!(root.path().read_dir().unwrap().count(), 0);
 }
 
+#[tokio::test]
+async fn a_saved_backup_is_refused_with_the_command_that_restores_it() {
+    let backup = backup_at(1000);
+    let history = History::Preferred(Preference::Unique);
+    let wanted = Wanted { when: &When::Newest, keyspace: None, history, pin: None, discarded: "" };
+    let source = Source { location: text(backup.path()), keys: None, tls: None };
+    let failure = fetch(&source, &wanted, &[], backup.path()).await.err().unwrap();
+    assert!(
+        failure.advice().is_some_and(|advice| advice.contains("althing snapshot restore")),
+        "{failure:?}"
+    );
+}
+
 fn backup_at(moment_ms: i64) -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
     let manifest = Manifest { moment_ms: Some(moment_ms), ..Manifest::default() };
