@@ -107,7 +107,7 @@ pub struct Config {
     pub read_repair: bool,
     /// Signs contexts. Drawn at random when the keyspace is created, and never shown to clients.
     pub secret: [u8; 32],
-    /// How long a request may take. After a quarter of it, silent replicas are asked again, and stand-ins too.
+    /// How long each step of a request may take: reading, applying and storing. After a quarter of it, silent replicas are asked again, and stand-ins too.
     pub request_timeout: Duration,
     /// How often background work starts: hints, repair with one peer, hand-over and the removal of tombstones.
     pub interval: Duration,
@@ -131,6 +131,11 @@ impl Config {
             hint_lifetime: Duration::from_secs(3 * 3600),
             split_bytes: SPLIT_BYTES,
         }
+    }
+
+    /// How long a request may take with all its steps.
+    pub fn request_time_max(&self) -> Duration {
+        3 * self.request_timeout
     }
 
     /// How long a replica may be silent before it counts as late.

@@ -48,6 +48,7 @@ pub(crate) struct Operation {
     spares: Vec<NodeId>,
     /// When to ask silent replicas again, or to end.
     pub due: Time,
+    /// Of the phase. Each may wait for syncs, so each has the whole timeout.
     deadline: Time,
 }
 
@@ -151,17 +152,33 @@ impl Operation {
             let node = if local.is_alive(home) { Some(home) } else { operation.spares.pop() };
             operation.contacts.extend(node.map(|node| Contact::new(node, home)));
         }
-        let (needed, reached) =
-            (operation.reads_needed.max(operation.writes_needed), operation.contacts.len());
+        let needed = operation.reads_needed.max(operation.writes_needed);
+        let reached = operation.contacts.len();
         if reached < needed {
-            return Err(RequestError::Unavailable { needed, reached });
-        }
-        if !reads_first && operation.homes.contains(&local.id) && joining::counts_for(local, partition) {
+            operation.add_recently_down_homes(local);
+            if operation.contacts.len() < needed {
+                return Err(RequestError::Unavailable { needed, reached });
+            }
+            // If they are dead after all, the request is refused before it has changed anything.
+            operation.reads_needed = needed;
+            operation.ask_silent(local);
+        } else if !reads_first && operation.homes.contains(&local.id) && joining::counts_for(local, partition)
+        {
             operation.apply_at(local, local.id, None);
         } else {
             operation.ask_silent(local);
         }
         Ok(operation)
+    }
+
+    /// A slow sync or a short pause makes a member miss its probes, so one that has just gone down may still answer.
+    fn add_recently_down_homes(&mut self, local: &Local) {
+        for &home in &self.homes {
+            let is_covered = self.contacts.iter().any(|contact| contact.home == home);
+            if !is_covered && !local.is_down_for(home, local.config.request_timeout) {
+                self.contacts.push(Contact::new(home, home));
+            }
+        }
     }
 
     pub fn is_done(&self) -> bool {
@@ -223,6 +240,7 @@ impl Operation {
                 self.record = record;
                 self.names = names;
                 self.phase = Phase::Storing { changed };
+                self.deadline = local.deadline();
                 self.due = self.next_due(local);
                 self.contacts.iter_mut().for_each(|contact| contact.asked = None);
                 self.mark_stored(from, true);
@@ -318,6 +336,7 @@ impl Operation {
 
     fn apply_at(&mut self, local: &mut Local, writer: NodeId, hint_for: Option<NodeId>) {
         let before = std::mem::replace(&mut self.phase, Phase::Applying { writer });
+        self.deadline = local.deadline();
         if let Phase::Reading { update: Some(update) } = before {
             let key = self.key.clone();
             let body = match self.part() {

@@ -13,8 +13,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A drain says what it waits for this often.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Runs while the catalog lists this member as handing over. `request_timeout` is that of the keyspace's requests.
-pub(crate) async fn finish_when_empty(store: Store, keyspaces: Keyspaces, request_timeout: Duration) {
+/// Runs while the catalog lists this member as handing over. No request takes longer than `request_time_max`.
+pub(crate) async fn finish_when_empty(store: Store, keyspaces: Keyspaces, request_time_max: Duration) {
     let mut log_at = Instant::now() + LOG_INTERVAL;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
@@ -32,7 +32,7 @@ pub(crate) async fn finish_when_empty(store: Store, keyspaces: Keyspaces, reques
         if unconfirmed.is_some() {
             continue;
         }
-        tokio::time::sleep(request_timeout).await;
+        tokio::time::sleep(request_time_max).await;
         if is_durably_empty(&store, keyspaces.default_store().id()).await
             && let Err(error) = keyspaces.handed_over(store.name()).await
         {

@@ -14,8 +14,8 @@ use types::Time;
 const STANDING_AFTER: Duration = Duration::from_millis(50);
 /// In a standing queue, one turn in so many is the oldest request's.
 const TURNS_PER_OLDEST: u64 = 4;
-/// With the core's own time-out, it stays below the time that a front-end waits for an answer.
-const WAIT_MAX: Duration = Duration::from_secs(4);
+/// A request that has waited this long is refused.
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(4);
 
 pub(crate) type Reply = oneshot::Sender<Result<Response, RequestError>>;
 

@@ -5,6 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use anti_entropy::{Config, Member, Node, Ring};
 use keyspaces::{Catalog, GroupId, Keyspace, Keyspaces};
@@ -22,10 +23,12 @@ use crate::options::Options;
 use crate::questions::{LIST, RING_DIGEST, Respondent};
 use crate::store::{Shared, Store};
 use crate::wal::Wal;
-use crate::{directory, drain};
+use crate::{directory, drain, queue};
 
 /// Inputs that may wait for the core. Beyond them clients are refused, and peers are slowed down.
 const INPUTS_MAX: usize = 8192;
+/// The core's thread sees no input and no timer while it syncs.
+const REPLY_MARGIN: Duration = Duration::from_secs(2);
 
 knob! {
     /// A set or a hash with more bytes is stored member by member.
@@ -130,6 +133,7 @@ impl Replica {
             name: definition.keyspace.name.clone(),
             options: tokio::sync::watch::Sender::new(options),
             default_quota_bytes,
+            reply_timeout: config.request_time_max() + queue::WAIT_MAX + REPLY_MARGIN,
             cluster,
             local,
             links,
@@ -169,8 +173,8 @@ impl Replica {
         told.await.ok();
         let me = keyspaces.default_store().id();
         if is_new_ring && definition.members.iter().any(|member| member.id == me && member.is_leaving) {
-            let timeout = self.config.request_timeout;
-            let finish = move |(store, keyspaces)| drain::finish_when_empty(store, keyspaces, timeout);
+            let time_max = self.config.request_time_max();
+            let finish = move |(store, keyspaces)| drain::finish_when_empty(store, keyspaces, time_max);
             ::supervisor::spawn_in(
                 &mut self.drain,
                 ::supervisor::supervise(

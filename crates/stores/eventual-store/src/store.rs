@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anti_entropy::{HeavyKeys, Record, Request, RequestError, Response, Update, local_record};
 use crossbeam_channel::TrySendError;
@@ -37,6 +38,8 @@ pub(crate) struct Shared {
     pub(crate) options: watch::Sender<Options>,
     /// For a keyspace without a quota of its own; 0 is none.
     pub(crate) default_quota_bytes: u64,
+    /// How long the core may take to answer a client's request, with the time in its queue.
+    pub(crate) reply_timeout: Duration,
     /// Group 0, for the members' names.
     pub(crate) cluster: node::Handle,
     pub(crate) local: Respondent,
@@ -150,7 +153,7 @@ impl Store {
             TrySendError::Disconnected(_) => Error::Stopped,
         })?;
         // The core answers within its own time-out, unless it stops or its disk hangs.
-        let result = tokio::time::timeout(ANSWER_TIMEOUT, answer).await.ok().and_then(Result::ok);
+        let result = tokio::time::timeout(self.0.reply_timeout, answer).await.ok().and_then(Result::ok);
         let result = result.ok_or(Error::Stopped)?;
         if matches!(result, Err(RequestError::Unavailable { .. } | RequestError::Unknown { .. })) {
             self.0.quorum_failures.add(1);

@@ -241,7 +241,7 @@ impl Cluster {
     /// Lets time pass only if the reply needs it.
     pub fn request(&mut self, at: NodeId, request: Request) -> Reply {
         let id = self.submit(at, request);
-        for _ in 0..self.config.request_timeout.as_secs() {
+        for _ in 0..self.config.request_time_max().as_secs() {
             if !self.replies.contains_key(&id) {
                 self.run(1);
             }

@@ -25,6 +25,37 @@ fn a_write_is_acknowledged_only_when_it_is_durable_on_w_replicas() {
 }
 
 #[test]
+fn a_write_outlasts_a_slow_sync_on_each_of_two_replicas() {
+    let mut cluster = Cluster::new(3, config(3, 2, 2));
+    cluster.cut(&[NodeId(3)]);
+    cluster.stalled.extend([NodeId(1), NodeId(2)]);
+    let id = cluster.submit(NodeId(1), Request::update(bytes("k"), put("v", None)));
+    for node in [NodeId(1), NodeId(2)] {
+        cluster.run(3);
+        cluster.stalled.remove(&node);
+        cluster.flush();
+    }
+    assert!(cluster.take_reply(id).unwrap().is_ok());
+}
+
+#[test]
+fn a_member_that_has_just_gone_down_is_asked_if_the_quorum_needs_it() {
+    let write = || Request::update(bytes("k"), put("v", None));
+    let refusal = Err(RequestError::Unavailable { needed: 2, reached: 1 });
+    let mut cluster = Cluster::new(2, bare_config(2, 1, 2));
+    cluster.cut(&[NodeId(2)]);
+    assert_eq!(cluster.request(NodeId(1), write()), refusal);
+    assert!(cluster.record(NodeId(1), "k").is_none());
+    let id = cluster.submit(NodeId(1), write());
+    assert_eq!(cluster.take_reply(id), Some(refusal), "it has been down for a whole timeout");
+
+    cluster.cut(&[]);
+    cluster.cut(&[NodeId(2)]);
+    cluster.cut_unnoticed(&[]);
+    assert!(cluster.request(NodeId(1), write()).is_ok());
+}
+
+#[test]
 fn no_read_shows_a_write_that_a_crash_could_undo() {
     let mut cluster = Cluster::new(1, config(1, 1, 1));
     cluster.stalled.insert(NodeId(1));
