@@ -15,7 +15,7 @@ use sim_kernel::schedule::{CrashPoint, MemberChange, Timed};
 use storage::{Engine, MemEngine, SimDisk};
 use types::{NodeId, Now, Time, WallTime};
 
-use self::clients::Pending;
+use self::clients::{Pending, Reset};
 use super::inspector::{Inspector, values_of};
 use super::membership::Membership;
 use super::oracle::{CONVERGENCE, Oracle};
@@ -73,6 +73,8 @@ struct Process {
     unsynced: Option<WriteSeq>,
     believed_dead: BTreeSet<NodeId>,
     pending: Option<Pending>,
+    /// Resets that have timed out during the sync under way. The core may hold their messages until it ends.
+    held_resets: Vec<Reset>,
     /// Requests of the schedule that wait for the pending one.
     scheduled: VecDeque<Scheduled>,
 }
@@ -83,6 +85,8 @@ pub(crate) struct Packet {
     number: u64,
     /// Whether the receiver had been wiped when it was sent. A connection does not outlive the process at its end.
     is_after_wipe: bool,
+    /// The resets that it may carry to their writer.
+    resets: Vec<Reset>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -155,6 +159,7 @@ impl System for Eventual {
             unsynced: None,
             believed_dead: BTreeSet::new(),
             pending: None,
+            held_resets: Vec::new(),
             scheduled: VecDeque::new(),
         });
         #[cfg(development)]
@@ -175,6 +180,7 @@ impl System for Eventual {
         host.engine.crash();
         let Some(process) = host.process.take() else { return };
         tally(env, process.core.status().counters);
+        process.open_resets().iter().for_each(|reset| self.oracle.on_reset_abandoned(reset.key));
         if let Some(pending) = process.pending {
             env.statistics.unknown += 1;
             env.record(None, Kind::Return, || Details::named("unknown").op(OpId(pending.number)));
@@ -211,6 +217,12 @@ impl System for Eventual {
     fn deliver(&mut self, env: &mut Env, from: NodeId, to: NodeId, packet: Packet) -> Step {
         let is_repeated = !packet.message.is_idempotent() && !self.delivered.insert(packet.number);
         if !is_repeated && packet.is_after_wipe == self.hosts[index(to)].is_wiped {
+            let sender = self.hosts[index(from)].process.as_ref();
+            for reset in &packet.resets {
+                if sender.is_none_or(|sender| !sender.open_resets().contains(reset)) {
+                    self.oracle.on_late_reset(reset.key);
+                }
+            }
             self.step(env, to, |core, now| core.handle_message(now, from, packet.message));
         }
         Ok(())
@@ -309,7 +321,10 @@ impl Eventual {
                 Output::Send { to, message } => {
                     self.packets += 1;
                     let is_after_wipe = self.hosts[index(to)].is_wiped;
-                    env.send(node, to, Packet { message, number: self.packets, is_after_wipe });
+                    // Only the message that hands an update to its writer must not be repeated.
+                    let resets =
+                        if message.is_idempotent() { Vec::new() } else { self.process(node).open_resets() };
+                    env.send(node, to, Packet { message, number: self.packets, is_after_wipe, resets });
                 }
                 Output::Reply { result, .. } => self.on_reply(env, node, result),
             }
@@ -341,6 +356,9 @@ impl Eventual {
         self.trace_cart(env, node);
         if let Some(upto) = self.process(node).unsynced.take() {
             self.step(env, node, |core, now| core.handle_durable(now, upto));
+            for reset in std::mem::take(&mut self.process(node).held_resets) {
+                self.oracle.on_reset_abandoned(reset.key);
+            }
         }
         Ok(())
     }

@@ -38,7 +38,7 @@ pub(super) struct Oracle {
     is_string_set: bool,
     /// The nodes whose clients have written the cart.
     cart_writers: BTreeSet<NodeId>,
-    /// For each key, the blind resets that have not ended.
+    /// For each key, the blind resets that their coordinator may still hand to a writer.
     open_resets: BTreeMap<&'static str, u64>,
     session: Session,
 }
@@ -90,9 +90,18 @@ impl Oracle {
         self.increments_sent -= usize::from(is_increment(call));
     }
 
-    /// A reset that has timed out may have taken effect, but it has not seen the values that are sent from now on.
-    pub fn on_unknown(&mut self, call: &Call) {
-        self.close_reset(call);
+    /// The coordinator of a blind reset has given up or crashed. The reset may have taken effect, but it removes no value that is sent
+    /// from now on, unless it is still in the network.
+    pub fn on_reset_abandoned(&mut self, key: &'static str) {
+        *self.open_resets.entry(key).or_default() -= 1;
+    }
+
+    /// An abandoned reset has reached its writer, which may hold any value that was sent so far.
+    pub fn on_late_reset(&mut self, key: &str) {
+        self.values
+            .values_mut()
+            .filter(|written| written.key == key)
+            .for_each(|written| written.removers += 1);
     }
 
     pub fn on_answered(&mut self, now: Time, call: &Call, response: &Response) -> Result<(), Violation> {
@@ -250,4 +259,41 @@ impl Oracle {
 
 fn is_increment(call: &Call) -> bool {
     call.key == COUNTER && matches!(call.update, Some(Update::Increment { .. }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::workload::plain;
+    use super::*;
+
+    /// Whether the loss of an acknowledged increment is excused. `events` has a reset's start (s), its abandonment (a) and its late arrival
+    /// (l), and the increment (i).
+    fn is_loss_excused(events: &str) -> bool {
+        let mut oracle = Oracle::default();
+        let reset = Call { is_blind_reset: true, ..plain(GAUGE, Some(Update::Delete { context: None })) };
+        let update = Update::Increment { field: None, by: 1 };
+        let increment = Call { adds: Some("gauge+2^0".into()), ..plain(GAUGE, Some(update)) };
+        let response = Response { record: Record::default(), context: Bytes::new(), changed: 0 };
+        for event in events.chars() {
+            match event {
+                's' => oracle.on_sent(NodeId(1), &reset),
+                'a' => oracle.on_reset_abandoned(GAUGE),
+                'l' => oracle.on_late_reset(GAUGE),
+                _ => {
+                    oracle.on_sent(NodeId(2), &increment);
+                    assert!(oracle.on_answered(Time(0), &increment, &response).is_ok());
+                }
+            }
+        }
+        oracle.check_final(GAUGE, &Record::default()).is_ok()
+    }
+
+    #[test]
+    fn an_abandoned_reset_excuses_only_the_values_that_it_can_have_met() {
+        for (events, is_excused) in
+            [("isa", true), ("sia", true), ("sai", false), ("sail", true), ("sali", false)]
+        {
+            assert_eq!(is_loss_excused(events), is_excused, "{events}");
+        }
+    }
 }

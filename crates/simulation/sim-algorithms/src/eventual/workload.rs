@@ -255,7 +255,7 @@ fn add_to_session(number: u64) -> Call {
     Call { adds: Some(member.clone()), ..plain(SESSION, Some(Update::AddMembers { members: vec![member] })) }
 }
 
-fn plain(key: &'static str, update: Option<Update>) -> Call {
+pub(super) fn plain(key: &'static str, update: Option<Update>) -> Call {
     Call {
         key,
         update,

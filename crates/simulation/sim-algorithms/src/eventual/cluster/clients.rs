@@ -7,7 +7,7 @@ use event_schema::{Details, Kind, OpId, Stamp};
 use sim_kernel::Violation;
 use types::{NodeId, Time};
 
-use super::{Env, Eventual, Timer};
+use super::{Env, Eventual, Process, Timer};
 use crate::environment::index;
 use crate::eventual::inspector::values_of;
 use crate::eventual::workload::Call;
@@ -18,6 +18,26 @@ pub(super) struct Pending {
     call: Call,
     began: Time,
     is_scheduled: bool,
+}
+
+/// A blind reset. The oracle must know when its writer can get it, since it removes what the writer holds then.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) struct Reset {
+    request: u64,
+    pub key: &'static str,
+}
+
+impl Pending {
+    fn reset(&self) -> Option<Reset> {
+        self.call.is_blind_reset.then_some(Reset { request: self.number, key: self.call.key })
+    }
+}
+
+impl Process {
+    /// The resets that its core may still hand to a writer.
+    pub(super) fn open_resets(&self) -> Vec<Reset> {
+        self.held_resets.iter().copied().chain(self.pending.as_ref().and_then(Pending::reset)).collect()
+    }
 }
 
 impl Eventual {
@@ -88,7 +108,13 @@ impl Eventual {
             }
             Err(RequestError::Unknown { .. }) => {
                 env.statistics.unknown += 1;
-                self.oracle.on_unknown(&pending.call);
+                match pending.reset() {
+                    Some(reset) if self.process(node).unsynced.is_some() => {
+                        self.process(node).held_resets.push(reset)
+                    }
+                    Some(reset) => self.oracle.on_reset_abandoned(reset.key),
+                    None => {}
+                }
                 Details::named("unknown")
             }
             Err(_) => {
