@@ -17,6 +17,8 @@ from promises import COUNTERS, WORKERS
 LEASE_SECONDS = 10
 LOCK_COPIES = 5
 STANDBY_SECONDS = 2
+# After an error with one of these texts, a write to an eventual keyspace has changed nothing.
+NO_EFFECT = ("NOREPLICAS", "too many requests", "connecting to")
 
 
 def say(line: str) -> None:
@@ -57,7 +59,10 @@ def redis_py(addresses: list[tuple[str, int]], key: str) -> None:
 
 
 def eventual(addresses: list[tuple[str, int]], key: str) -> None:
-    """Each counter is a field of a cart that expires. Any member takes it, so its client moves on to the next after an error."""
+    """Each counter is the sum of the fields of a cart that expires. Any member takes it, so its client moves on to the next after an error.
+
+    An increment with an unknown outcome may take effect at any later time. So its field is left after the next answer, and the new one is exact.
+    """
     from redis import Redis, RedisError
 
     def count(first: int) -> None:
@@ -65,11 +70,27 @@ def eventual(addresses: list[tuple[str, int]], key: str) -> None:
         members = itertools.islice(itertools.cycle(addresses), first, None)
         clients = (Redis(host, port, socket_timeout=10, retry=None) for host, port in members)
         client = next(clients)
+        sum_of_earlier_fields = 0
+        is_in_doubt = False
+
+        def add() -> None:
+            nonlocal sum_of_earlier_fields, is_in_doubt
+            try:
+                total = sum_of_earlier_fields + client.hincrby(name, f"from-{sum_of_earlier_fields}", 1)
+            except RedisError as error:
+                if not any(it in str(error) for it in NO_EFFECT):
+                    is_in_doubt = True
+                    say(f"unknown {name}")
+                raise
+            say(f"counted {name} {total}")
+            if is_in_doubt:
+                sum_of_earlier_fields = total
+                is_in_doubt = False
 
         def increment() -> None:
             nonlocal client
             try:
-                say(f"counted {name} {client.hincrby(name, 'item', 1)}")
+                add()
                 client.expire(name, 3600)
             except RedisError:
                 client = next(clients)

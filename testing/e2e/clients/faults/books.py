@@ -8,6 +8,7 @@ An application prints one line for each event:
 | `sent N` | The server has acknowledged the job N, or the client has asked for no reply. There is one producer, and its numbers rise |
 | `got N [SERVER]` | A worker has received the job N. If jobs take the servers in turn, each server must make progress |
 | `counted KEY N` | An increment has returned N. Each counter has one client, which repeats an increment that has failed |
+| `unknown KEY` | An increment may have taken effect, and its client was told so. The next `counted` of that key may include it |
 | `holds TENURE` | The holder of a lock works. Each acquisition has another name |
 | `lost TENURE` | The holder of a lock has been told that it has expired |
 | `lost TRACE` | The member that acknowledged this trace does not find it |
@@ -61,11 +62,16 @@ def audit(events: Sequence[Event], start: float, healed: float, end: float) -> C
     doubled = received.total() - len(received)
 
     values: dict[str, int] = {}
-    for key, value in lines("counted"):
-        step = int(value) - values.get(key, int(value) - 1)
-        lost += max(0, 1 - step)
-        doubled += max(0, step - 1)
-        values[key] = int(value)
+    unknown: Counter[str] = Counter()
+    for _, (kind, *words) in events:
+        if kind == "unknown":
+            unknown[words[0]] += 1
+        elif kind == "counted":
+            key, value = words
+            step = int(value) - values.get(key, int(value) - 1)
+            lost += max(0, 1 - step)
+            doubled += max(0, step - 1 - unknown.pop(key, 0))
+            values[key] = int(value)
 
     lost += len(lines("lost"))
     tenures = [tenure for (tenure,) in lines("holds")]

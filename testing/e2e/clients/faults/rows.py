@@ -59,6 +59,6 @@ def all_rows(consul: Path, etcd_counters: Path) -> list[Row]:
         Row("`althing.lock`", "lock", None, python("services.py", "lock", 2379)),
         Row("`althing.transact`", "transactions", None, python("services.py", "transact", 2379)),
         Row("dtmcli", "sagas", None, python("services.py", "dtmcli", 2379)),
-        Row("redis-py, an eventual keyspace", "counters", None, python("applications.py", "eventual", Althing.EVENTUAL_PORT)),
+        Row("redis-py, an eventual keyspace", "carts", None, python("applications.py", "eventual", Althing.EVENTUAL_PORT)),
         Row("OpenTelemetry's SDK", "traces", None, python("services.py", "opentelemetry", 2379)),
     ]

@@ -28,6 +28,14 @@ class Audit(unittest.TestCase):
         self.assert_books("counted a 1,counted b 1,counted a 2,counted b 2", lost=0, doubled=0)
         self.assert_books("counted a 1,counted a 3,counted a 2", lost=2, doubled=1)
 
+    def test_an_unknown_increment_explains_one_step_of_its_own_counter_once(self) -> None:
+        self.assert_books("counted a 1,unknown a,counted a 3,unknown a,counted a 4", lost=0, doubled=0)
+        self.assert_books("counted a 1,unknown a,counted a 4", lost=0, doubled=1)
+        self.assert_books("counted a 1,unknown b,counted a 3", lost=0, doubled=1)
+        self.assert_books("counted a 1,unknown a,counted a 2,counted a 4", lost=0, doubled=1)
+        self.assert_books("counted a 1,unknown a,counted a 1", lost=1, doubled=0)
+        self.assertEqual(broken("ours", "carts", "Kill", audited("counted a 1", "error refused", "counted a 3")), ["Kill: 1 doubled"])
+
     def test_a_holder_must_not_work_after_its_successor_has_started(self) -> None:
         self.assert_books("holds a,holds a,holds b,holds c", lost=0, doubled=0)
         self.assert_books("holds a,holds b,holds a,holds b,holds a", lost=0, doubled=1)
