@@ -1,6 +1,6 @@
 //! What a member without a quorum tells its clients, and what it does with the requests that they leave behind.
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::thread::sleep;
 
 use anyhow::ensure;
@@ -19,8 +19,9 @@ const PAYMENT: &str = "tx run --id payment --put paid=1";
 /// Leaves the cluster without a quorum.
 pub(super) fn run(cluster: &mut Cluster) -> anyhow::Result<()> {
     abandoned_acquire(cluster)?;
+    writes_without_replies(cluster)?;
 
-    cluster.kill(&cluster.all())?;
+    cluster.kill(&[0])?;
     let status = cluster.althing(0).command(PAYMENT).output()?.status;
     ensure!(status.code() == Some(3), "an id that nobody can look up ended with {status}");
     println!("the outcome of a transaction's own id is unknown while no member answers");
@@ -30,6 +31,37 @@ pub(super) fn run(cluster: &mut Cluster) -> anyhow::Result<()> {
     client.set_read_timeout(Some(PATIENCE))?;
     ensure!(client.read(&mut [0])? == 0, "the connection stays open");
     println!("a member that starts without a quorum turns the clients of a keyspace away");
+    Ok(())
+}
+
+/// Each client stays connected, and follows its write with a command that needs no quorum.
+fn writes_without_replies(cluster: &mut Cluster) -> anyhow::Result<()> {
+    let mut clients = Vec::new();
+    for (port, requests) in [
+        ("memcached", "set lost 0 0 1 noreply\r\n1\r\nversion\r\n"),
+        ("memcached", "ms lost 1 q\r\n1\r\nmn\r\n"),
+        ("redis", "CLIENT REPLY OFF\r\nSET lost 1\r\nCLIENT REPLY ON\r\n"),
+        ("redis", "CLIENT REPLY SKIP\r\nSET lost 1\r\nPING\r\n"),
+        ("redis", "CLIENT REPLY OFF\r\nACL SETUSER lost off\r\nCLIENT REPLY ON\r\n"),
+    ] {
+        clients.push((http::connect(cluster.nodes[0].address(port))?, requests));
+    }
+    cluster.kill(&OTHERS)?;
+    for (client, requests) in &mut clients {
+        client.set_read_timeout(Some(PATIENCE))?;
+        client.write_all(requests.as_bytes())?;
+    }
+    for (mut client, requests) in clients {
+        let mut replies = String::new();
+        let end = client.read_to_string(&mut replies).map_err(|error| error.kind());
+        let is_error = |line: &str| line.starts_with('-') || line.starts_with("SERVER_ERROR");
+        ensure!(replies.lines().all(is_error), "without a quorum, {requests:?} is answered with {replies:?}");
+        ensure!(
+            matches!(end, Ok(_) | Err(ErrorKind::ConnectionReset)),
+            "{requests:?} is not closed: {end:?}"
+        );
+    }
+    println!("a write that asks for no reply and finds no quorum ends its connection");
     Ok(())
 }
 
