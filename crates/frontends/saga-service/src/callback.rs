@@ -6,15 +6,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::response::Parts;
-use http::{HeaderValue, Method, Request, StatusCode};
+use http::{HeaderValue, Method, Request, Response, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use saga_core::{Answer, Target, TransType, Transaction};
 use serde::de::IgnoredAny;
 use service_kit::outbox::{self, Message};
 use service_kit::topics::{Accept, Subscriber};
+use tokio::time::Instant;
 use trace_spans::{Context, Kind, Span};
 
-use crate::delivery::{Delivery, Secrets};
+use crate::delivery::{self, Delivery, Secrets};
 
 /// How much of an answer or an error is kept in the record.
 const EXCERPT_CHARS: usize = 200;
@@ -23,6 +24,10 @@ const EXCERPT_CHARS: usize = 200;
 const KEY_HEADER: &str = "althing-key";
 /// What is percent-encoded in it, besides all that is not ASCII. Some decoders read `+` as a space.
 const KEY_ESCAPES: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'+');
+
+/// How servers answer a method that they have no handler for. Express and Gin use 404, and Python's `http.server` 501.
+const NO_HANDLER: [StatusCode; 3] =
+    [StatusCode::NOT_FOUND, StatusCode::METHOD_NOT_ALLOWED, StatusCode::NOT_IMPLEMENTED];
 
 /// The call is a span below the `traceparent` among the branch's own headers, or else below `parent`.
 pub(crate) async fn call(
@@ -73,7 +78,7 @@ pub(crate) async fn call_subscriber(
     span.annotate("althing.transaction", &message.id);
     let response = match subscriber_request(subscriber, number, message) {
         Ok(request) => span
-            .scope(pin!(delivery.send(request, subscriber.timeout(), Secrets::Login)))
+            .scope(pin!(send_message(delivery, request, message, subscriber.timeout())))
             .await
             .map_err(|error| error.to_string()),
         Err(error) => Err(error.to_string()),
@@ -99,6 +104,24 @@ pub(crate) async fn call_subscriber(
         });
     }
     (answer, response.ok().map(|response| response.into_parts().0))
+}
+
+/// Releases up to 0.7.0 sent an empty text as GET. A subscriber that has no handler for POST still gets it that way.
+async fn send_message(
+    delivery: &Delivery,
+    request: Request<Bytes>,
+    message: &Message,
+    timeout: Duration,
+) -> Result<Response<Bytes>, delivery::Error> {
+    let deadline = Instant::now() + timeout;
+    let repeat = (request.body().is_empty() && !message.body.is_binary()).then(|| request.clone());
+    let response = delivery.send(request, timeout, Secrets::Login).await?;
+    let Some(mut repeat) = repeat.filter(|_| NO_HANDLER.contains(&response.status())) else {
+        return Ok(response);
+    };
+    *repeat.method_mut() = Method::GET;
+    repeat.headers_mut().remove(CONTENT_LENGTH);
+    delivery.send(repeat, deadline.saturating_duration_since(Instant::now()), Secrets::Login).await
 }
 
 fn subscriber_request(

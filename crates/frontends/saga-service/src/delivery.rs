@@ -24,7 +24,7 @@ const CATALOG_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Returns the registry's catalog, once that is loaded.
 pub type CatalogSource = Arc<dyn Fn() -> Option<Catalog> + Send + Sync>;
 
-type Error = Box<dyn std::error::Error + Send + Sync>;
+pub(crate) type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// The headers that must not follow a redirect to another host.
 #[derive(Clone, Copy)]

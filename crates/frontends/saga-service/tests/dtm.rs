@@ -271,6 +271,24 @@ async fn a_call_to_a_subscriber_has_its_type_and_trace_and_returns_retry_after()
 }
 
 #[sim_test::test]
+async fn only_an_empty_text_falls_back_to_get_and_only_without_a_handler_for_post() {
+    let test = Test::start().await;
+    for (path, body, methods, is_delivered) in [
+        ("get-only", "", "POST GET", true),
+        ("get-only", "{}", "POST", false),
+        ("ok", "", "POST", true),
+        ("flaky", "", "POST", false),
+    ] {
+        let subscriber = &Subscriber { url: test.url(path), ..Subscriber::default() };
+        let message = &message(body);
+        let sent = test.outlet().call(Call { subscriber, number: 0, message, is_extra: true }).await;
+        let calls = test.calls();
+        let used = Vec::from_iter(calls.iter().filter_map(|call| call.split(' ').next())).join(" ");
+        assert_eq!((used.as_str(), sent.is_ok()), (methods, is_delivered), "{path} {body:?}");
+    }
+}
+
+#[sim_test::test]
 async fn unsubscribe_says_what_became_of_the_backlog() {
     let test = Test::start().await;
     let query = |login, path| format!("subscribe?topic=t&url=http://shop:{login}@{}/{path}", test.address);
@@ -410,7 +428,7 @@ fn start_dtm(cluster: &TestCluster) -> Arc<Dtm> {
 }
 
 /// `/moved` redirects, `/refuse` answers 409, `/accepted` 202, `/flaky` 500 until it is healthy, and anything else 200.
-/// `/busy` answers 429 with the request's content type and trace.
+/// `/busy` answers 429 with the request's content type and trace, and `/get-only` answers 405 to other methods.
 #[derive(Default)]
 struct Service {
     calls: Mutex<Vec<String>>,
@@ -451,6 +469,7 @@ impl Service {
             }
             "/refuse" => StatusCode::CONFLICT,
             "/accepted" => StatusCode::ACCEPTED,
+            "/get-only" if head.method != Method::GET => StatusCode::METHOD_NOT_ALLOWED,
             "/flaky" if !self.is_healthy.load(Ordering::SeqCst) => StatusCode::INTERNAL_SERVER_ERROR,
             _ => StatusCode::OK,
         };
