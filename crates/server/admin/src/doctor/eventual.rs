@@ -76,6 +76,10 @@ fn of_keyspace(name: &str, views: &[View<'_>]) -> Vec<Finding> {
         let what = format!("{} uses {} of {}", member.name, size(ring.size_bytes), size(ring.quota_bytes));
         findings.push(wrong(what, "delete keys, or add members"));
     }
+    // The keyspace still serves all keys, so the rest does not change the exit code.
+    let warning = |what: String, remedy: &str| {
+        Finding::risk(ABOUT, format!("{name}: {what}"), remedy).concerning("keyspace", name)
+    };
     if let Some((member, ring)) = worst(views, REPAIR_LAG_SECONDS_MAX, |ring| ring.repair_lag_seconds) {
         let minutes = ring.repair_lag_seconds / 60;
         let what = format!(
@@ -83,8 +87,11 @@ fn of_keyspace(name: &str, views: &[View<'_>]) -> Vec<Finding> {
             member.name
         );
         findings.push(
-            wrong(what, "start the members that are down; if all are up, check their disks and the network")
-                .follows_unreachable(),
+            warning(
+                what,
+                "start the members that are down; if all are up, check their disks and the network",
+            )
+            .follows_unreachable(),
         );
     }
     let listed = format!("GET {PATH}/{name} on that member lists them");
@@ -94,12 +101,12 @@ fn of_keyspace(name: &str, views: &[View<'_>]) -> Vec<Finding> {
             member.name,
             keys(ring.keys_with_many_siblings)
         );
-        findings.push(wrong(what, &format!("read each key and write it with its context; {listed}")));
+        findings.push(warning(what, &format!("read each key and write it with its context; {listed}")));
     }
     if let Some((member, ring)) = worst(views, 0, |ring| ring.large_keys) {
         let what =
             format!("{} holds {} of {} or more", member.name, keys(ring.large_keys), size(LARGE_KEY_BYTES));
-        findings.push(wrong(
+        findings.push(warning(
             what,
             &format!("spread their data over more keys, as a key cannot grow beyond twice that; {listed}"),
         ));
@@ -126,6 +133,7 @@ fn percent_of_quota(ring: &RingStatus) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::doctor::facts::Verdict;
     use crate::doctor::facts::testing::{change, healthy, says};
 
     /// A keyspace on three members, with `fault` in n2's view of it.
@@ -154,9 +162,19 @@ mod tests {
         says(&with(|ring| ring.members = 2), "each key has only 2 of 3 replicas");
         says(&with(|ring| ring.is_joining = true), "cart: the replica on n2 is not filled");
         says(&with(|ring| ring.hints = 5000), "n2 holds 5000 hints");
-        says(&with(|ring| ring.repair_lag_seconds = 900), "every other replica for 15 minutes");
-        says(&with(|ring| ring.keys_with_many_siblings = 1), "n2 holds 1 key with 25 siblings or more");
-        says(&with(|ring| ring.large_keys = 2), "n2 holds 2 keys of 2.0 MiB or more");
         says(&with(|ring| (ring.size_bytes, ring.quota_bytes) = (9 << 20, 10 << 20)), "n2 uses 9.0 MiB of");
+    }
+
+    #[test]
+    fn heavy_keys_and_a_late_repair_are_only_warnings() {
+        for (facts, text) in [
+            (with(|ring| ring.repair_lag_seconds = 900), "every other replica for 15 minutes"),
+            (with(|ring| ring.keys_with_many_siblings = 1), "n2 holds 1 key with 25 siblings or more"),
+            (with(|ring| ring.large_keys = 2), "n2 holds 2 keys of 2.0 MiB or more"),
+        ] {
+            let [found] = &findings(&facts)[..] else { panic!("not one finding for {text:?}") };
+            assert!(found.what.contains(text), "{found:?}");
+            assert_eq!((found.verdict, found.severity.is_some()), (Verdict::Fine, true));
+        }
     }
 }
