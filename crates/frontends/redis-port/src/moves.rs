@@ -203,7 +203,6 @@ fn split(commands: &Commands) -> Vec<Step> {
 fn refuse_steps(session: &mut Session, outcome: &mut Outcome, count: usize, error: &Error) {
     let pending = session.pipeline.steps.get(outcome.ends.len()..).unwrap_or_default();
     let is_hidden = pending.iter().take(count).any(|step| step.is_muted && may_write(step.spec));
-    reached!("a write without a reply is refused while its slot moves", if is_hidden);
     session.is_closing |= is_hidden;
     (0..if is_hidden { pending.len() } else { count }).for_each(|_| append_error(outcome, error));
 }
