@@ -19,6 +19,11 @@ const CONFIG: &str = "max-txn-ops: 5";
 /// # Errors
 /// If a check fails.
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
+    // The cluster below has a setting that differs, so `doctor` never passes there.
+    let healthy = Cluster::plan(althing, 1)?.with_ports(&["redis"])?.started()?;
+    healthy.explain(rejections_can_be_kept_out_of_the_exit_code(&healthy))?;
+    drop(healthy);
+
     let mut cluster =
         Cluster::plan(althing, 3)?.with_ports(&["redis", "zookeeper", "memcached", "dns", "gateway"])?;
     let file = cluster.dir().join(CONFIG_FILE);
@@ -30,6 +35,22 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
         cluster.explain(check(&cluster))?;
     }
     Ok(())
+}
+
+/// Scripts for 0.6.0 expect 0 while only an application's own requests fail.
+fn rejections_can_be_kept_out_of_the_exit_code(cluster: &Cluster) -> anyhow::Result<()> {
+    // These depend on how busy the machine is.
+    let doctor = "doctor --warn-only cpu,disk,network,disk_slow,commits_slow,process_paused";
+    let finding = "HLEN commands in keyspace redis failed: WRONGTYPE";
+    let admin = cluster.althing(0);
+    let provoke = || cluster.redis("redis", 0)?.expect("hlen word", "WRONGTYPE");
+    until_ok("a write is accepted", || cluster.redis("redis", 0)?.expect("set word 1", "OK"))?;
+    until_ok("the rejections alone decide the exit code", || {
+        doctor_names(cluster, &[finding], &mut || provoke())?;
+        admin.is_refused(doctor, "")?;
+        provoke()?;
+        admin.mentions(&format!("{doctor},requests_rejected"), finding)
+    })
 }
 
 fn every_port(cluster: &Cluster) -> anyhow::Result<()> {
@@ -49,7 +70,7 @@ fn every_port(cluster: &Cluster) -> anyhow::Result<()> {
     until_ok("the registry serves", || http::call(node.client_port, "GET /v1/catalog/services", ""))?;
     let findings = [
         "reads of a given revision in keyspace default failed: etcdserver: mvcc: required revision has been compacted",
-        "requests to /althing/v1/locks/acquire failed: invalid",
+        "requests to /althing/v1/locks/acquire in keyspace default failed: invalid",
         "gateway requests failed: no route matches",
         "memcached set commands failed: object too large",
         "ZooKeeper connections in keyspace zookeeper failed: a packet was too large",
