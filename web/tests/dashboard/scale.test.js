@@ -60,7 +60,8 @@ test("the front page names the failing service and its route", async () => {
 test("a Redis key is found by its name in one request, and by a rare prefix without paging", async () => {
   for (const key of numbers(5, KEYS - 5).map((number) => `session:${number}`)) {
     const { entries } = await (await fetch(`${cluster.url}/althing/v1/dashboard/keys?keyspace=redis&prefix=${key}`)).json();
-    assert.deepEqual(entries, [{ key, kind: "string" }]);
+    const size = Number(/^:(\d+)/.exec(await cluster.redis(`MEMORY USAGE ${key}`))[1]);
+    assert.deepEqual(entries, [{ key, kind: "string", memory_bytes: size }]);
   }
   await goTo(page, "Keys");
   await page.getByLabel("Keyspace").selectOption("redis");

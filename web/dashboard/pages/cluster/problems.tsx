@@ -66,6 +66,7 @@ export function useProblems(session: Session, doctor: Polled<Examination>): Prob
     }
   }
   problems.push(...services.values());
+  const routeEffects = new Map<Problem, string[]>();
   for (const name of traffic.names) {
     const share = errorShare(traffic.of(name)) ?? 0;
     if (share < ROUTE_ERRORS_MIN) {
@@ -74,10 +75,14 @@ export function useProblems(session: Session, doctor: Polled<Examination>): Prob
     const text = `${name}: ${percent(share)} of requests fail`;
     const cause = problems.find(({ routes }) => routes?.includes(name));
     if (cause) {
-      cause.effects = [...(cause.effects ?? []), text];
+      routeEffects.set(cause, [...(routeEffects.get(cause) ?? []), text]);
     } else {
       problems.push({ about: "route", text, routes: [name], href: link("services", { filter: name }), tone: "bad" });
     }
+  }
+  // Only the first effects are shown. A route's share covers all gateways, so it comes before the findings of single members.
+  for (const [cause, texts] of routeEffects) {
+    cause.effects = [...texts, ...(cause.effects ?? [])];
   }
   for (const incident of anomalies?.events ?? []) {
     if (incident.ended_ms !== null || anomalies?.silenced?.includes(incident.id)) {
