@@ -128,9 +128,10 @@ test("in every protocol, the command repeats the run, and a crash at time T chan
       }
       assert.equal(await page.locator(".pane h2").textContent(), protocol);
       await screenshot(page, `lab-${protocol}`);
+      const tracesLogsAndTimers = !["pow", "balancer", "archive", "queue", "tx-recovery"].includes(protocol);
       // No saga is open at this moment, so its coordinator has no timer.
-      assert.equal(await page.locator(".timer").count() > 0, !["pow", "balancer", "archive", "saga", "tx-recovery"].includes(protocol), "timers are shown");
-      assert.equal(await page.locator(".cell").count() > 0, !["pow", "balancer", "archive", "tx-recovery"].includes(protocol), "logs are shown");
+      assert.equal(await page.locator(".timer").count() > 0, tracesLogsAndTimers && protocol !== "saga", "timers are shown");
+      assert.equal(await page.locator(".cell").count() > 0, tracesLogsAndTimers, "logs are shown");
       const time = await clock(page);
       const before = await traceOfCommand();
       await clickNode(page, "n2");

@@ -172,7 +172,7 @@ impl System for Queues {
             for verdict in member.queue.poll(now, &log) {
                 match verdict {
                     Verdict::Admitted(write, pass) => self.propose(now, &mut member, write, pass),
-                    Verdict::Dropped(write) if write.has_left() => env.statistics.increase("dropped", 1),
+                    Verdict::Dropped(write) if write.has_left() => note(env, node, "dropped"),
                     Verdict::Dropped(_) => {
                         self.violate(PATIENT_IS_SERVED, "a waiting client was refused".to_owned())
                     }
@@ -274,7 +274,7 @@ impl Queues {
     fn answer(&mut self, env: &mut Env, member: &mut Member, write: &Write, entry: &Entry) {
         let waited = env.now().since(write.sent_at);
         if write.kind != Kind::Renewal {
-            env.statistics.increase(if write.has_left() { "wasted" } else { "useful" }, 1);
+            note(env, member.id, if write.has_left() { "wasted" } else { "useful" });
         }
         if write.leaves_at.is_some() {
             return;
@@ -342,6 +342,12 @@ impl Member {
         };
         self.queue.push(now, arrival, write);
     }
+}
+
+/// `x.queue`: a write has ended in the way that the report counts under `key`.
+fn note(env: &mut Env, node: NodeId, key: &'static str) {
+    env.statistics.increase(key, 1);
+    env.record(node, event_schema::Kind::Extension("queue".into()), || Details::named(key));
 }
 
 /// The usual faults, of which only pauses and crashes apply.
