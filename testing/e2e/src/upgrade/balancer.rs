@@ -27,6 +27,8 @@ struct Backends {
 /// While it exists, it takes every connection that a workload makes to an address of the source.
 pub struct Balancer {
     side: watch::Sender<Side>,
+    /// Where it takes the connections to the members' client ports.
+    pub endpoints: Vec<SocketAddr>,
     _runtime: Runtime,
 }
 
@@ -43,8 +45,9 @@ impl Balancer {
                 runtime.spawn(serve(listener, Backends { source, mirror }, side.subscribe()));
             }
         }
+        let endpoints = source.addresses("default").iter().map(|address| tunnels[address]).collect();
         net::set_tunnels(tunnels);
-        Ok(Balancer { side, _runtime: runtime })
+        Ok(Balancer { side, endpoints, _runtime: runtime })
     }
 
     /// Also closes the open connections, since what a client still read from the source would be stale.

@@ -32,7 +32,6 @@ const KEYSPACES: [(&str, &str); 4] = [
 const DETECTION_LIMIT: Duration = Duration::from_secs(25);
 
 /// The workloads, while they run.
-#[derive(Default)]
 pub struct Loads {
     /// Those that can move to a mirror in the middle of their history.
     movable: Vec<Running>,

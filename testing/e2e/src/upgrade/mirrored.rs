@@ -18,6 +18,7 @@ use workloads::{Running, digests, pace};
 use super::balancer::Balancer;
 use super::loads::{self, Loads};
 use super::open_work::OpenWork;
+use super::programs::{self, Library, Programs};
 
 const MEMBERS: usize = 3;
 /// Without the last, a mirror that does not log in may not copy znodes.
@@ -31,13 +32,15 @@ const RANDOM_MOMENTS: usize = 3;
 /// Each look at a cluster starts a process.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-struct Upgrade {
+struct Upgrade<'c> {
     loads: Loads,
-    source: Cluster,
-    mirror: Cluster,
+    programs: Programs,
+    source: &'c mut Cluster,
+    mirror: &'c mut Cluster,
 }
 
 pub fn run(althing: &Althing, released: &Althing) -> anyhow::Result<()> {
+    let libraries = programs::build(&released.binary)?;
     let scratch = tempfile::tempdir()?;
     let archive = scratch.path().join("archive").display().to_string();
     let start = |flags: &[String]| {
@@ -46,38 +49,58 @@ pub fn run(althing: &Althing, released: &Althing) -> anyhow::Result<()> {
         cluster.set_binary(&released.binary);
         cluster.started()
     };
-    let source = start(&ladder::flags(&archive))?;
-    let mirror = start(&[])?;
-    let mut upgrade = Upgrade { loads: Loads::default(), source, mirror };
+    let mut source = start(&ladder::flags(&archive))?;
+    let mut mirror = start(&[])?;
+    let balancer = Balancer::start(&source, &mirror)?;
     pace::set_factor(PAUSE_FACTOR);
-    let outcome = upgrade.check(archive, &althing.binary, &released.binary);
+    let outcome = Upgrade::set_up(&mut source, &mut mirror, archive, &libraries, &balancer)
+        .and_then(|(mut upgrade, ladder)| upgrade.check(ladder, balancer, &althing.binary, &released.binary));
     pace::set_factor(1);
-    let outcome = upgrade.mirror.explain(outcome).context("the logs of the mirror");
-    upgrade.source.explain(outcome)
+    let outcome = mirror.explain(outcome).context("the logs of the mirror");
+    source.explain(outcome)
 }
 
-impl Upgrade {
-    fn check(&mut self, archive: String, new: &Path, released: &Path) -> anyhow::Result<()> {
-        let balancer = Balancer::start(&self.source, &self.mirror)?;
-        let mut ladder = self.set_up(archive)?;
+impl<'c> Upgrade<'c> {
+    fn set_up(
+        source: &'c mut Cluster,
+        mirror: &'c mut Cluster,
+        archive: String,
+        libraries: &[Library],
+        balancer: &Balancer,
+    ) -> anyhow::Result<(Upgrade<'c>, Ladder)> {
+        loads::create_keyspaces(source)?;
+        let ladder = Ladder::start(source, &source.admin(), archive, LADDER_PAUSE)?;
+        let start = format!("mirror start --from {}", source.endpoints());
+        eventually(|| mirror.admin().run(&start))?;
+        let programs = Programs::start(libraries, source, &balancer.endpoints)?;
+        Ok((Upgrade { loads: Loads::start(source)?, programs, source, mirror }, ladder))
+    }
+
+    fn check(
+        &mut self,
+        mut ladder: Ladder,
+        balancer: Balancer,
+        new: &Path,
+        released: &Path,
+    ) -> anyhow::Result<()> {
         self.goes_on(&mut ladder, "all members are released")?;
 
-        for member in leader_last(&self.mirror)? {
-            replace(&mut self.mirror, member, new)?;
-            await_caught_up(&self.mirror)?;
+        for member in leader_last(self.mirror)? {
+            replace(self.mirror, member, new)?;
+            await_caught_up(self.mirror)?;
         }
         self.goes_on(&mut ladder, "the mirror is upgraded")?;
-        let switchover = OpenWork::begin(&self.source, "switchover")?;
+        let switchover = OpenWork::begin(self.source, "switchover")?;
         // Its scripts are too long to be awaited at every member after every step.
-        let short_steps = Running::start("short steps", ShortSteps { joins: false }, &self.source);
+        let short_steps = Running::start("short steps", ShortSteps { joins: false }, self.source);
         self.upgrade_source(&mut ladder, new, released)?;
 
-        finalize(&self.mirror)?;
+        finalize(self.mirror)?;
         self.goes_on(&mut ladder, "the mirror is finalized")?;
         self.mirror.admin().is_refused("mirror promote", "finish the upgrade first")?;
         println!("a switchover is refused until the source is finalized too");
-        let finalization = OpenWork::begin(&self.source, "finalization")?;
-        finalize(&self.source)?;
+        let finalization = OpenWork::begin(self.source, "finalization")?;
+        self.programs.with_open_orders(|| finalize(self.source))?;
         finalization.finish()?;
         self.goes_on(&mut ladder, "the source is finalized")?;
 
@@ -87,32 +110,30 @@ impl Upgrade {
         self.switch_over(balancer, switchover)
     }
 
-    fn set_up(&mut self, archive: String) -> anyhow::Result<Ladder> {
-        loads::create_keyspaces(&self.source)?;
-        let ladder = Ladder::start(&self.source, &self.source.admin(), archive, LADDER_PAUSE)?;
-        let start = format!("mirror start --from {}", self.source.endpoints());
-        eventually(|| self.mirror.admin().run(&start))?;
-        self.loads = Loads::start(&self.source)?;
-        Ok(ladder)
-    }
-
     fn upgrade_source(&mut self, ladder: &mut Ladder, new: &Path, released: &Path) -> anyhow::Result<()> {
-        let order = leader_last(&self.source)?;
+        let order = leader_last(self.source)?;
         for &member in &order {
-            replace(&mut self.source, member, new)?;
+            self.replace_in_source(member, new)?;
             self.goes_on(ladder, &format!("{} is upgraded", self.source.name(member)))?;
         }
         // As the leader, the released program has to continue the archive that the new one has written.
-        let (member, name) = (order[0], self.source.name(order[0]).to_owned());
-        replace(&mut self.source, member, released)?;
+        let member = order[0];
+        let name = self.source.name(member).to_owned();
+        let roll_back = OpenWork::begin(self.source, "roll-back")?;
+        self.replace_in_source(member, released)?;
         eventually(|| {
             self.source.admin().run(&format!("move-leader {name}"))?;
-            ensure!(leader(&self.source)? == member, "{name} does not lead");
+            ensure!(leader(self.source)? == member, "{name} does not lead");
             Ok(())
         })?;
         self.goes_on(ladder, &format!("{name} is rolled back, and was made the leader"))?;
-        replace(&mut self.source, member, new)?;
+        roll_back.finish()?;
+        self.replace_in_source(member, new)?;
         self.goes_on(ladder, &format!("{name} is upgraded again"))
+    }
+
+    fn replace_in_source(&mut self, member: usize, binary: &Path) -> anyhow::Result<()> {
+        self.programs.with_open_orders(|| replace(self.source, member, binary))
     }
 
     fn switch_over(&mut self, balancer: Balancer, open_work: OpenWork) -> anyhow::Result<()> {
@@ -121,26 +142,29 @@ impl Upgrade {
         ensure!(status["role"] == "primary", "the mirror is not promoted: {status}");
         balancer.move_clients_to_mirror();
         self.loads.await_progress(&self.mirror.all()).context("after the switchover")?;
+        self.programs.await_progress().context("after the switchover")?;
         println!("the mirror has taken over: every service works through each of its members");
         open_work.finish()?;
+        self.programs.finish(&self.mirror.admin())?;
         self.loads.finish_movable()?;
         drop(balancer);
-        digests::compare(&self.mirror)?;
-        await_caught_up(&self.source)?;
-        println!("the old source follows: {} shards are equal", compare(&self.source)?);
+        digests::compare(self.mirror)?;
+        await_caught_up(self.source)?;
+        println!("the old source follows: {} shards are equal", compare(self.source)?);
         Ok(())
     }
 
     fn goes_on(&mut self, ladder: &mut Ladder, what: &str) -> anyhow::Result<()> {
         let mut check = || {
             self.loads.await_progress(&self.source.all())?;
+            self.programs.await_progress()?;
             ladder.mark(&self.source.admin())?;
-            await_caught_up(&self.mirror)?;
-            compare(&self.mirror)
+            await_caught_up(self.mirror)?;
+            compare(self.mirror)
         };
         let shards = check().with_context(|| format!("after: {what}"))?;
         println!(
-            "{what}: every service works, the archive goes on, and the mirror's {shards} shards are equal"
+            "{what}: every service and library works, the archive goes on, and the mirror's {shards} shards are equal"
         );
         Ok(())
     }

@@ -2,9 +2,11 @@
 
 mod balancer;
 mod etcd;
+mod gates;
 mod loads;
 mod mirrored;
 mod open_work;
+mod programs;
 mod services;
 
 use std::path::PathBuf;
@@ -17,7 +19,7 @@ use rustix::process::Signal;
 /// `e2e upgrade`.
 #[derive(clap::Args)]
 pub struct UpgradeOptions {
-    /// The released althing binary; `cargo xtask check upgrade` builds it
+    /// The released binary, named althing-COMMIT; `cargo xtask check upgrade` builds it
     #[arg(long, value_name = "FILE")]
     released: PathBuf,
     /// What to run
@@ -31,7 +33,7 @@ enum Part {
     Etcd,
     /// With every service under load: forward, back, forward, and `upgrade finalize` while members are killed
     Services,
-    /// With every workload, an archive and a mirror: the manual's steps, one roll-back, restores and a switchover
+    /// With every workload, the release's libraries, an archive and a mirror: the manual's steps, one roll-back, restores and a switchover
     Mirrored,
 }
 
