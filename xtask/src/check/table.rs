@@ -400,7 +400,8 @@ fn operations() -> Vec<Vec<Row>> { vec![
         gate("released", 25 * S).runs("$e2e released").sharing(FixedPorts),
         full("upgrade/rights", 2 * MIN).runs("$e2e rights --released $latest").runs("$e2e rights --released $previous"),
         full("upgrade/latest", 10 * MIN).runs("$e2e upgrade --released $latest services etcd"),
-        full("upgrade/mirrored", 10 * MIN).runs("$e2e upgrade --released $latest mirrored").guards("crates/recovery"),
+        full("upgrade/mirrored", 10 * MIN).runs("$e2e upgrade --released $latest mirrored").guards("crates/recovery lock-service transaction-service")
+            .needs(&[GO, Package("golang-github-lib-pq-dev"), Package("golang-github-go-sql-driver-mysql-dev")]),
         full("upgrade/previous", 10 * MIN).runs("$e2e upgrade --released $previous services etcd"),
         full("upgrade/first", 3 * MIN).runs("$e2e upgrade --released $first etcd"),
     ]),
