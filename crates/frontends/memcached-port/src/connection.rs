@@ -146,9 +146,14 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
             }
             if is_incomplete || (self.input.is_empty() && !self.protocol.has_pending()) {
                 self.flush().await?;
-                if is_incomplete && self.read_rest(turn) {
-                    next_turn = Turn::Extended;
-                } else if self.read(stopping.as_mut()).await? == Flow::Close {
+                if is_incomplete {
+                    if self.read_rest(turn) {
+                        next_turn = Turn::Extended;
+                        continue;
+                    }
+                    next_turn = turn.for_next_read(self.input.len());
+                }
+                if self.read(stopping.as_mut()).await? == Flow::Close {
                     return Ok(());
                 }
             } else {

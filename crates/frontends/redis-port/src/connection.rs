@@ -155,6 +155,7 @@ impl Connection {
             if self.session.has_newer_layout() {
                 Box::pin(moves::follow_layout(&mut self.session)).await;
             }
+            let len = self.input.len();
             self.run_commands().await?;
             if self.session.is_downloading {
                 return Box::pin(self.send_file()).await;
@@ -179,7 +180,7 @@ impl Connection {
                 turn = Turn::Extended;
                 continue;
             }
-            turn = Turn::AT_ONCE;
+            turn = if self.input.len() < len { Turn::AT_ONCE } else { turn.for_next_read(len) };
             match self.session.blocked.as_ref().and_then(Blocked::wake_time) {
                 None => poll_fn(|cx| self.poll_event(cx)).await?,
                 Some(wake_time) => match timeout_at(wake_time, poll_fn(|cx| self.poll_event(cx))).await {

@@ -63,13 +63,23 @@ pub enum Turn {
         /// How long its input has waited for the thread.
         waited: Duration,
     },
-    /// It has read that rest, and may run it.
+    /// It is reading that rest, and may run it.
     Extended,
 }
 
 impl Turn {
     /// The turn of a connection that has not had to wait.
     pub const AT_ONCE: Turn = Turn::Begun { waited: Duration::ZERO };
+
+    /// The turn after the next read, if nothing has run and `len` bytes wait. A socket holds only a part of a large request, so the
+    /// rest takes several reads. If it had to wait again, newer requests would get every turn, and none would be completed.
+    pub fn for_next_read(self, len: usize) -> Turn {
+        if self == Turn::Extended && (LARGE_INPUT_BYTES.get()..READ_AHEAD_BYTES).contains(&len) {
+            Turn::Extended
+        } else {
+            Turn::AT_ONCE
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -384,6 +394,15 @@ mod tests {
             check.read_rest(turn, &FairShare::default(), &mut endless, &mut input, &mut Vec::new());
             assert_eq!(input.len() - len, added);
         }
+    }
+
+    #[test]
+    fn only_an_extended_turn_outlasts_a_read_and_only_up_to_a_batch() {
+        let large = LARGE_INPUT_BYTES.get();
+        assert_eq!(Turn::Extended.for_next_read(large), Turn::Extended);
+        assert_eq!(Turn::Extended.for_next_read(large - 1), Turn::AT_ONCE);
+        assert_eq!(Turn::Extended.for_next_read(READ_AHEAD_BYTES), Turn::AT_ONCE);
+        assert_eq!(Turn::Begun { waited: SILENCE }.for_next_read(large), Turn::AT_ONCE);
     }
 
     #[sim_test::test]
