@@ -54,6 +54,12 @@ def normalised(kind: Kind, name: str, reply: Any) -> Any:
     return sorted(zip(reply[::2], reply[1::2], strict=True)) if name == "hgetall" else sorted(reply)
 
 
+def is_listed_getex(name: str, ours: Any, theirs: Any) -> bool:
+    """`GETEX` of a missing key with an invalid time. Althing refuses the time, as Valkey 9 does, and Redis answers nil."""
+    invalid_time = ("ERR value is not an integer or out of range", "ERR invalid expire time in 'getex' command")
+    return name == "getex" and theirs is None and isinstance(ours, Refusal) and ours in invalid_time
+
+
 def is_same(ours: Any, theirs: Any) -> bool:
     if type(ours) is not type(theirs):
         return False
@@ -100,6 +106,8 @@ class Comparison:
         sent = [(step.kind, command) for step in steps for command in step.commands()]
         replies = [side.exchange([command for _, command in sent]) for side in self.sides]
         for (kind, command), ours, theirs in zip(sent, *replies, strict=True):
+            if kind is Kind.DAMAGED and is_listed_getex(command[0], ours, theirs):
+                continue
             if not is_same(normalised(kind, command[0], ours), normalised(kind, command[0], theirs)):
                 return Difference(quoted(command), ours, theirs)
         return None
