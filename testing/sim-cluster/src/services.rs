@@ -189,6 +189,7 @@ const RACES: &[Service] = &[
     service!("registry-races", 25, Inserts(Instances)).on(Holders::NODE_PORT, None).in_system().racing(races::registry::check),
     service!("gateway-races", 25, |cluster| Inserts(Routes::new(cluster)?)).on("gateway", None).in_system().racing(races::gateway::check),
     service!("zookeeper-races", 25, Inserts(Znodes("zookeeper"))).on("zookeeper", None).racing(races::zookeeper::check),
+    service!(races::replicas::SERVICE, 25, Inserts(RedisKeys(races::replicas::KEYSPACE))).on(races::replicas::KEYSPACE, REDIS).racing(races::replicas::check),
 ];
 
 pub fn all() -> impl Iterator<Item = &'static Service> {

@@ -14,6 +14,7 @@ use workloads::applications::Holders;
 use crate::args::Options;
 use crate::lasting::{Lasting, SMALL_MEMORY};
 use crate::mix::{Feature, Mix, rng_of};
+use crate::races::replicas;
 use crate::services::CACHE;
 use crate::{archive, attrition, bucket, first_start, forks, mix, outside};
 
@@ -145,6 +146,9 @@ impl Setup {
         let value_of = |name: &str, values: &[&'static str]| pick(&mut rng_of(self.seed, name), values);
         let mut values: BTreeMap<_, _> =
             SETTINGS.iter().map(|(name, values)| (*name, value_of(name, values))).collect();
+        if self.has_service(replicas::SERVICE) {
+            values.extend(replicas::SETTINGS);
+        }
         let is_traced = values["trace-memory"] != "0";
         values.retain(|name, value| {
             let fits = match *name {

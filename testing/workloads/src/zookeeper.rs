@@ -41,6 +41,8 @@ pub struct Znodes(pub &'static str);
 pub struct Session {
     stream: TcpStream,
     xid: i32,
+    /// Its id and password, as the handshake has them.
+    credentials: Vec<u8>,
 }
 
 impl Set for Znodes {
@@ -121,7 +123,7 @@ impl Session {
     /// The member does not serve, or is behind that zxid.
     pub fn open(address: SocketAddr, last_zxid: u64) -> anyhow::Result<Session> {
         let mut session = Session::greet(address, last_zxid)?;
-        ensure!(int(session.receive()?.get(4..).unwrap_or_default())? > 0, "the session was refused");
+        session.await_greeting()?;
         if let Some(token) = net::token() {
             let (kind, login) = ([0; 4], buffer(format!("root:{token}").as_bytes()));
             session.send(
@@ -138,12 +140,20 @@ impl Session {
     /// # Errors
     /// The member cannot be reached.
     pub fn greet(address: SocketAddr, last_zxid: u64) -> anyhow::Result<Session> {
-        let mut session = Session { stream: net::connect(address)?, xid: 0 };
-        let (version, last_zxid, id, password, is_read_only) =
-            ([0; 4], last_zxid.to_be_bytes(), [0; 8], buffer(&[0; 16]), [0]);
-        let timeout = SESSION_TIMEOUT_MS.to_be_bytes();
-        session.send(&[&version[..], &last_zxid, &timeout, &id, &password, &is_read_only].concat())?;
+        let credentials = [&[0; 8], &buffer(&[0; 16])[..]].concat();
+        let mut session = Session { stream: net::connect(address)?, xid: 0, credentials };
+        session.send_handshake(last_zxid)?;
         Ok(session)
+    }
+
+    /// Goes on at another member. It does not log in again.
+    ///
+    /// # Errors
+    /// That member does not serve, or the session has ended.
+    pub fn move_to(&mut self, address: SocketAddr) -> anyhow::Result<()> {
+        self.stream = net::connect(address)?;
+        self.send_handshake(0)?;
+        self.await_greeting()
     }
 
     /// Keeps the session alive.
@@ -162,12 +172,17 @@ impl Session {
     pub fn set_data(&mut self, numbers: &[u64], data: &[u8]) -> anyhow::Result<()> {
         let first = self.xid + 1;
         for &number in numbers {
-            self.request(
-                SET_DATA,
-                &[path_of(number), buffer(data), ANY_VERSION.to_be_bytes().into()].concat(),
-            )?;
+            self.send_data(number, data)?;
         }
         (first..=self.xid).try_for_each(|xid| self.reply(xid).map(drop))
+    }
+
+    /// Asks to set the data of a number's node, and does not wait for the reply.
+    ///
+    /// # Errors
+    /// The connection is broken.
+    pub fn send_data(&mut self, number: u64, data: &[u8]) -> anyhow::Result<()> {
+        self.request(SET_DATA, &[path_of(number), buffer(data), ANY_VERSION.to_be_bytes().into()].concat())
     }
 
     /// The data of a number's node.
@@ -177,6 +192,22 @@ impl Session {
     pub fn data(&mut self, number: u64) -> anyhow::Result<Vec<u8>> {
         let reply = self.call(GET_DATA, &[path_of(number), vec![0]].concat())?;
         Ok(reply.get(4..4 + usize::try_from(int(&reply)?)?).context("a short reply")?.to_vec())
+    }
+
+    fn send_handshake(&mut self, last_zxid: u64) -> anyhow::Result<()> {
+        let version = [0; 4];
+        let is_read_only = [0];
+        let timeout = SESSION_TIMEOUT_MS.to_be_bytes();
+        self.send(
+            &[&version[..], &last_zxid.to_be_bytes(), &timeout, &self.credentials, &is_read_only].concat(),
+        )
+    }
+
+    fn await_greeting(&mut self) -> anyhow::Result<()> {
+        let greeting = self.receive()?;
+        ensure!(int(greeting.get(4..).unwrap_or_default())? > 0, "the session was refused");
+        self.credentials = greeting.get(8..8 + self.credentials.len()).context("a short reply")?.to_vec();
+        Ok(())
     }
 
     /// Returns whether the node is new. `path` is encoded.

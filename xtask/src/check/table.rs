@@ -100,6 +100,7 @@ fn simulations() -> Vec<Vec<Row>> { vec![
         full("cluster/traces", 2 * MIN).runs("$sim-cluster --seeds 10 --service traces"),
         full("cluster/subscribers", 5 * MIN).runs("$sim-cluster --seeds 20 --service subscribers"),
         full("marks/ports", MIN).runs("$sim-cluster --seeds 3 --plain --members 4 --service redis-races --service slot-races --service memcached-races --service zookeeper-races"),
+        full("marks/replicas", MIN).runs("$sim-cluster --seeds 2 --plain --members 3 --service replica-races"),
         full("marks/coordination", MIN).runs("$sim-cluster --seed 1 --plain --members 3 --service lock-races --service transaction-races --service outbox-races"),
         full("marks/discovery", MIN).runs("$sim-cluster --seed 1 --plain --members 3 --service registry-races --service gateway-races --service gateway-api"),
         full("marks/hangs", MIN).runs("$sim-cluster --seed 1 --plain --with knobs --with buggify --members 3 --service subscribers --service hung-holders"),

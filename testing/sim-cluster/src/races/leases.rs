@@ -47,7 +47,16 @@ pub fn read_after_pause(
         eventually(|| set(ports[other], KEY, "new"))?;
         Ok(reader.get_mut().write_all(get.as_bytes())?)
     })?;
-    let found = value(&mut reader)?;
+    let found = value(&mut reader).or_else(|refusal| {
+        // A member that counts as dead loses its placed replicas, and with them the requests that wait there.
+        let is_replaced = !eventually(|| site.cluster.voters(keyspace, 0))?.concat().contains(&leader);
+        ensure!(is_replaced && site.setup.replace_dead_after < SUSPENSION, refusal);
+        eventually(|| {
+            let mut reader = BufReader::new(net::connect(ports[leader])?);
+            reader.get_mut().write_all(get.as_bytes())?;
+            value(&mut reader)
+        })
+    })?;
     ensure!(found == "new", "after its pause, {} has read {found:?}, which was overwritten", ports[leader]);
     await_replicas(&site.admin())
 }

@@ -7,6 +7,7 @@ pub mod memcached;
 pub mod outbox;
 pub mod redis;
 pub mod registry;
+pub mod replicas;
 pub mod slots;
 pub mod transactions;
 pub mod zookeeper;

@@ -6,6 +6,7 @@ pub const CLIENT_FAULTS: &str = "client-faults";
 /// Rows of the table of checks that aim `sim cluster` at what fresh seeds seldom reach.
 pub const DIRECTED_RUNS: &[&str] = &[
     "marks/ports",
+    "marks/replicas",
     "marks/coordination",
     "marks/discovery",
     "marks/hangs",
