@@ -17,7 +17,7 @@ use service_kit::{LoginError, Users};
 use serving::access_log::Client;
 use serving::lifecycle::{RoundTime, RoundTimer, WRITE_DROPPED, count_abandoned_writes, poll_round};
 use serving::login::PortAuth;
-use serving::{HangupCheck, Peer, SpareBuffers, Turn, requests};
+use serving::{HangupCheck, Peer, SpareBuffers, requests};
 use sim_hooks::{knob, reached};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
@@ -94,21 +94,11 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
         let mut stopping = pin!(self.backend.host.shutdown().requested());
         self.caller = users.certified(self.peer).unwrap_or(Caller::Nobody);
         let mut is_new = true;
-        let mut next_turn = Turn::AT_ONCE;
         loop {
-            let mut turn = std::mem::replace(&mut next_turn, Turn::AT_ONCE);
-            if self.backend.share.is_spent()
-                && (!self.input.is_empty() || self.protocol.has_pending())
-                && turn != Turn::Extended
-            {
+            if self.backend.share.is_spent() && (!self.input.is_empty() || self.protocol.has_pending()) {
                 let share = &self.backend.share;
-                turn = Box::pin(self.hangup.take_turn(
-                    share,
-                    self.input.len(),
-                    &mut self.stream,
-                    &mut self.input,
-                ))
-                .await;
+                Box::pin(self.hangup.take_turn(share, self.input.len(), &mut self.stream, &mut self.input))
+                    .await;
                 self.round = RoundTime::now();
             }
             // Looked up anew each time, so that a change of roles reaches open connections.
@@ -146,13 +136,6 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
             }
             if is_incomplete || (self.input.is_empty() && !self.protocol.has_pending()) {
                 self.flush().await?;
-                if is_incomplete {
-                    if self.read_rest(turn) {
-                        next_turn = Turn::Extended;
-                        continue;
-                    }
-                    next_turn = turn.for_next_read(self.input.len());
-                }
                 if self.read(stopping.as_mut()).await? == Flow::Close {
                     return Ok(());
                 }
@@ -429,23 +412,6 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
     fn fail(&mut self, format: &P::Format, error: &Unavailable) -> Flow {
         P::write_failure(format, &error.0, &mut self.output);
         Flow::Close
-    }
-
-    /// As [`HangupCheck::read_rest`]. A member that stops reads no more.
-    fn read_rest(&mut self, turn: Turn) -> bool {
-        let has_added = !self.backend.host.shutdown().is_requested()
-            && self.hangup.read_rest(
-                turn,
-                &self.backend.share,
-                &mut self.stream,
-                &mut self.input,
-                &mut Vec::new(),
-            );
-        if has_added {
-            self.input_capacity = self.input_capacity.max(self.input.capacity());
-            self.round = RoundTime::now();
-        }
-        has_added
     }
 
     async fn read(&mut self, stopping: Pin<&mut impl Future<Output = ()>>) -> io::Result<Flow> {

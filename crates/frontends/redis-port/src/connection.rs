@@ -10,7 +10,7 @@ use futures_util::future::join;
 use redis_machine::Request;
 use redis_store::{Answer, Mode, Receipt};
 use serving::lifecycle::{RoundTime, count_abandoned_writes, poll_round};
-use serving::{HangupCheck, SpareBuffers, Stream, Turn};
+use serving::{HangupCheck, SpareBuffers, Stream};
 use sim_hooks::{planted, reached};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::{timeout, timeout_at};
@@ -123,11 +123,10 @@ impl Connection {
     }
 
     async fn converse(&mut self) -> Result<(), Gone> {
-        let mut turn = Turn::AT_ONCE;
         loop {
-            if self.session.hub.share.is_spent() && !self.input.is_empty() && turn != Turn::Extended {
+            if self.session.hub.share.is_spent() && !self.input.is_empty() {
                 let share = &self.session.hub.share;
-                turn = Box::pin(self.hangup.take_turn(
+                Box::pin(self.hangup.take_turn(
                     share,
                     self.input.len(),
                     &mut self.stream,
@@ -155,7 +154,6 @@ impl Connection {
             if self.session.has_newer_layout() {
                 Box::pin(moves::follow_layout(&mut self.session)).await;
             }
-            let len = self.input.len();
             self.run_commands().await?;
             if self.session.is_downloading {
                 return Box::pin(self.send_file()).await;
@@ -173,14 +171,8 @@ impl Connection {
             }
             if self.session.blocked.is_some() && self.session.hub.is_replaced() {
                 Box::pin(departure::end_wait_in_replaced(&mut self.session)).await;
-                turn = Turn::AT_ONCE;
                 continue;
             }
-            if self.read_rest(turn) {
-                turn = Turn::Extended;
-                continue;
-            }
-            turn = if self.input.len() < len { Turn::AT_ONCE } else { turn.for_next_read(len) };
             match self.session.blocked.as_ref().and_then(Blocked::wake_time) {
                 None => poll_fn(|cx| self.poll_event(cx)).await?,
                 Some(wake_time) => match timeout_at(wake_time, poll_fn(|cx| self.poll_event(cx))).await {
@@ -192,21 +184,6 @@ impl Connection {
                 },
             }
         }
-    }
-
-    /// As [`HangupCheck::read_rest`]. Replies go first, since the large command may wait for long.
-    #[inline]
-    fn read_rest(&mut self, turn: Turn) -> bool {
-        if self.input.is_empty() || self.session.blocked.is_some() || self.unsent() > 0 {
-            return false;
-        }
-        let share = &self.session.hub.share;
-        let has_added =
-            self.hangup.read_rest(turn, share, &mut self.stream, &mut self.input, &mut self.read_ahead);
-        if has_added {
-            self.session.round = RoundTime::now();
-        }
-        has_added
     }
 
     /// Notes whether the client has left during a pause of this process. The stream checks that for new input, but not for the commands

@@ -4,12 +4,9 @@
 //! So a thread does one *share* of a port's work, and then looks at the sockets again. Meanwhile the port's connections wait in the order
 //! in which they came, so none of them gets a second turn before the others have had their first.
 //! A thread that runs out of work looks at the sockets anyway, and begins a new share. So short requests queue only when it is behind.
-//!
-//! A large request takes a whole share. So those wait in a line of their own, and only its head waits among the short requests.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use tokio::sync::Mutex;
 
@@ -21,10 +18,8 @@ const SHARE: usize = 256;
 /// This many bytes of requests count as one more command.
 const BYTES_PER_COMMAND: usize = 1 << 10;
 
-sim_hooks::knob! {
-    /// With this much input, a connection has a large request or a long pipeline.
-    pub(crate) const LARGE_INPUT_BYTES: usize = 4 << 10, simulated: 8..=256;
-}
+/// With this much input, a connection has a large request or a long pipeline.
+pub(crate) const LARGE_INPUT_BYTES: usize = 4 << 10;
 
 /// Threads beyond this number share their accounts.
 const ACCOUNTS: usize = 32;
@@ -44,7 +39,7 @@ thread_local! {
 pub struct FairShare([Account; ACCOUNTS]);
 
 /// Aligned to a cache line, so that threads do not contend.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[repr(align(64))]
 struct Account {
     spent: AtomicUsize,
@@ -52,7 +47,7 @@ struct Account {
     idle_count: AtomicUsize,
     /// Its waiters are the connections that wait for the next share.
     queue: Mutex<()>,
-    /// The line of large requests. The one that has its turn is in the queue.
+    /// Large requests pass it before the queue.
     large: Intake,
     /// Those among them that read ahead pass it before the queue.
     reading_ahead: Mutex<()>,
@@ -76,7 +71,7 @@ impl FairShare {
     /// Charges the port for a read from a socket, if it may be a part of a large request.
     #[inline]
     pub fn spend_on_read(&self, bytes: usize) {
-        if bytes >= LARGE_INPUT_BYTES.get() {
+        if bytes >= LARGE_INPUT_BYTES {
             self.spend(0, bytes);
         }
     }
@@ -101,12 +96,9 @@ impl FairShare {
     /// The same for a request that may take a whole share. Few of those make a long queue, so the newest goes first while their clients
     /// give up. Dropping the future means that this client has.
     pub(crate) async fn turn_of_large(&self) {
-        self.account().large.enter_after(self.turn()).await.finish(());
-    }
-
-    /// Notes that a large request got its turn after it had `waited`, and that its client had left by then.
-    pub(crate) fn note_departure(&self, waited: Duration) {
-        self.account().large.note_departure(waited);
+        let ticket = self.account().large.enter().await;
+        self.turn().await;
+        ticket.finish(());
     }
 
     /// The same for a waiting request that reads ahead, to see whether its client has left. That can cost as much as running it, so only
@@ -119,18 +111,6 @@ impl FairShare {
     #[inline]
     fn account(&self) -> &Account {
         &self.0[ACCOUNT.with(|account| *account)]
-    }
-}
-
-impl Default for Account {
-    fn default() -> Account {
-        Account {
-            spent: AtomicUsize::new(0),
-            idle_count: AtomicUsize::new(0),
-            queue: Mutex::default(),
-            large: Intake::strict(),
-            reading_ahead: Mutex::default(),
-        }
     }
 }
 
@@ -171,19 +151,6 @@ mod tests {
         }
     }
 
-    #[sim_test::test]
-    async fn a_short_request_waits_for_one_of_many_large_ones() {
-        assert_eq!(turns_of_twenty_large_and_a_short_request(FairShare::default()).await[..3], [0, SHORT, 1]);
-    }
-
-    #[sim_test::test]
-    async fn the_newest_large_request_goes_first_after_a_departure_and_the_oldest_still_advances() {
-        let share = FairShare::default();
-        share.note_departure(Duration::from_secs(1));
-        let expected = [0, SHORT].into_iter().chain((5..20).rev()).chain([1, 4, 3, 2]);
-        assert_eq!(turns_of_twenty_large_and_a_short_request(share).await, Vec::from_iter(expected));
-    }
-
     /// Fifty connections always have a pipeline ready. The first of them sends the neighbour its request.
     #[sim_test::test]
     async fn a_neighbour_waits_for_one_share_and_each_connection_gets_its_turn() {
@@ -221,24 +188,5 @@ mod tests {
         let turns = turns.lock().unwrap();
         let last_first_turn = turns.iter().position(|connection| *connection == 49).unwrap();
         assert!(last_first_turn < 100, "{turns:?}");
-    }
-
-    const SHORT: usize = 20;
-
-    /// The requests are numbered in their order of arrival, and the short one is last.
-    async fn turns_of_twenty_large_and_a_short_request(share: FairShare) -> Vec<usize> {
-        share.spend(SHARE, 0);
-        let turns = std::sync::Mutex::new(Vec::new());
-        let request = async |number| {
-            if number == SHORT {
-                share.turn().await;
-            } else {
-                share.turn_of_large().await;
-                share.spend(SHARE, 0);
-            }
-            turns.lock().unwrap().push(number);
-        };
-        futures_util::future::join_all((0..=SHORT).map(request)).await;
-        turns.into_inner().unwrap()
     }
 }

@@ -41,7 +41,7 @@ pub use connection::{Acceptor, Handler, Peer};
 pub use counted_io::Traffic;
 pub use fair_share::FairShare;
 pub use hooked_io::{HookedIo, Hooks};
-pub use lifecycle::{Abandonment, Freshness, HangupCheck, Interruption, Lifecycle, Shutdown, Tasks, Turn};
+pub use lifecycle::{Abandonment, Freshness, HangupCheck, Interruption, Lifecycle, Shutdown, Tasks};
 pub use listener::{Listener, Stream};
 pub use pipelined_input::read_arrived;
 pub use spare_buffers::SpareBuffers;

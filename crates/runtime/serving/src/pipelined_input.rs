@@ -22,30 +22,19 @@ const MEMORY_DIVISOR: usize = 16;
 pub fn read_arrived(
     stream: &mut (impl AsyncRead + Unpin),
     input: &mut impl BufMut,
-    count: usize,
-    cx: &mut Context<'_>,
-) {
-    if count >= LONG_READ_BYTES {
-        read_up_to_batch(stream, input, count, cx);
-    }
-}
-
-/// Adds to `input` what has arrived, until that and the `count` bytes before it fill a batch. Returns whether the stream has ended.
-pub(crate) fn read_up_to_batch(
-    stream: &mut (impl AsyncRead + Unpin),
-    input: &mut impl BufMut,
     mut count: usize,
     cx: &mut Context<'_>,
-) -> bool {
-    let bytes_max = AHEAD_BYTES_MAX.min(buffer_bytes_max() / MEMORY_DIVISOR);
-    while count < bytes_max {
-        match pin!(stream.read_buf(&mut (&mut *input).limit(bytes_max - count))).poll(cx) {
-            Poll::Ready(Ok(more @ 1..)) => count += more,
-            Poll::Ready(_) => return true,
-            Poll::Pending => break,
-        }
+) {
+    if count < LONG_READ_BYTES {
+        return;
     }
-    false
+    let bytes_max = AHEAD_BYTES_MAX.min(buffer_bytes_max() / MEMORY_DIVISOR);
+    while count < bytes_max
+        && let Poll::Ready(Ok(more @ 1..)) =
+            pin!(stream.read_buf(&mut (&mut *input).limit(bytes_max - count))).poll(cx)
+    {
+        count += more;
+    }
 }
 
 #[cfg(test)]

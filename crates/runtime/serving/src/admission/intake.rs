@@ -8,7 +8,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
-use std::time::Duration;
 
 use sim_hooks::reached;
 use tokio::sync::oneshot;
@@ -28,8 +27,6 @@ pub struct Intake {
 #[derive(Debug, Default)]
 struct State {
     order: Order,
-    /// Every request needs a turn, even if no client has left.
-    is_strict: bool,
     /// How many newer requests have had the turn since the oldest had it.
     overtaken: u32,
     last_ticket: u64,
@@ -56,31 +53,16 @@ impl Default for Intake {
 }
 
 impl Intake {
-    /// An intake whose requests always begin one at a time.
-    pub(crate) fn strict() -> Intake {
-        Intake { origin: Instant::now(), state: Mutex::new(State { is_strict: true, ..State::default() }) }
-    }
-
     /// Returns when a new request may begin. Cancel safe.
     pub async fn enter(&self) -> Ticket<'_> {
-        self.enter_after(tokio::task::yield_now()).await
-    }
-
-    /// The same, but the request keeps its turn until `wait` has ended.
-    pub(crate) async fn enter_after(&self, wait: impl Future<Output = ()>) -> Ticket<'_> {
         let (ticket, turn) = self.arrive();
         if let Some(turn) = turn {
             reached!("a service's new work waits for the threads");
             turn.await.ok();
-            wait.await;
+            tokio::task::yield_now().await;
             lock(&self.state).leave(self.now(), ticket.number);
         }
         ticket
-    }
-
-    /// Notes a client that has left after it had `waited`, if that is found out only after its turn.
-    pub(crate) fn note_departure(&self, waited: Duration) {
-        lock(&self.state).order.note_departure(self.now(), waited);
     }
 
     fn arrive(&self) -> (Ticket<'_>, Option<oneshot::Receiver<()>>) {
@@ -89,7 +71,7 @@ impl Intake {
         state.last_ticket += 1;
         let number = state.last_ticket;
         let ticket = Ticket { intake: self, number, since, is_finished: false };
-        if !state.is_strict && state.order.has_outlasted(since, since) {
+        if state.order.has_outlasted(since, since) {
             return (ticket, None);
         }
         let (sender, turn) = oneshot::channel();
@@ -114,7 +96,7 @@ impl State {
         }
         while let Some((_, &(since, _))) = self.waiting.first_key_value() {
             // Work for a client that waits is not wasted, so it needs no turn. Turns are rare if another port keeps the threads busy.
-            if !self.is_strict && self.order.has_outlasted(now, since) {
+            if self.order.has_outlasted(now, since) {
                 self.waiting.pop_first();
                 continue;
             }
@@ -149,6 +131,7 @@ impl Drop for Ticket<'_> {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+    use std::time::Duration;
 
     use futures_util::FutureExt;
     use tokio::task::{JoinSet, yield_now};

@@ -7,14 +7,12 @@ use std::time::Duration;
 
 use bytes::BufMut;
 use futures_util::FutureExt;
-use sim_hooks::reached;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout};
 
 use super::socket::HOLD;
 use super::{Abandonment, Lifecycle};
 use crate::fair_share::{FairShare, LARGE_INPUT_BYTES};
-use crate::pipelined_input::read_up_to_batch;
 
 /// Most requests have ended before the first look at their socket.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -24,9 +22,6 @@ const BUSY_GAP: Duration = Duration::from_millis(10);
 
 /// A client that closes its side after so many silent checks has waited for its reply, and has given up.
 const SILENT_CHECKS_MIN: u32 = 3;
-
-/// The time of those checks.
-const SILENCE: Duration = CHECK_INTERVAL.saturating_mul(SILENT_CHECKS_MIN);
 
 /// How much is read in search of the end of the stream.
 const READ_AHEAD_BYTES: usize = 1 << 20;
@@ -53,33 +48,6 @@ pub struct HangupCheck {
     /// The same, but it came right after the last byte. Only the client of a large write is then taken to have left.
     has_ended_at_once: bool,
     is_write_large: bool,
-}
-
-/// What a connection may still do before it lets the port's other connections have the thread.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Turn {
-    /// It may run its input, and [read the rest](HangupCheck::read_rest) of a large request.
-    Begun {
-        /// How long its input has waited for the thread.
-        waited: Duration,
-    },
-    /// It is reading that rest, and may run it.
-    Extended,
-}
-
-impl Turn {
-    /// The turn of a connection that has not had to wait.
-    pub const AT_ONCE: Turn = Turn::Begun { waited: Duration::ZERO };
-
-    /// The turn after the next read, if nothing has run and `len` bytes wait. A socket holds only a part of a large request, so the
-    /// rest takes several reads. If it had to wait again, newer requests would get every turn, and none would be completed.
-    pub fn for_next_read(self, len: usize) -> Turn {
-        if self == Turn::Extended && (LARGE_INPUT_BYTES.get()..READ_AHEAD_BYTES).contains(&len) {
-            Turn::Extended
-        } else {
-            Turn::AT_ONCE
-        }
-    }
 }
 
 #[derive(Debug)]
@@ -165,12 +133,10 @@ impl HangupCheck {
         waiting_bytes: usize,
         stream: &mut (impl AsyncRead + Unpin),
         input: &mut (impl BufMut + AsRef<[u8]>),
-    ) -> Turn {
-        if waiting_bytes < LARGE_INPUT_BYTES.get() || self.has_ended || self.has_ended_at_once {
-            share.turn().await;
-            return Turn::AT_ONCE;
+    ) {
+        if waiting_bytes < LARGE_INPUT_BYTES || self.has_ended || self.has_ended_at_once {
+            return share.turn().await;
         }
-        let since = Instant::now();
         tokio::select! {
             biased;
             () = Box::pin(share.turn_of_large()) => {}
@@ -179,38 +145,6 @@ impl HangupCheck {
                 Close::AtOnce => self.has_ended_at_once = true,
             },
         }
-        Turn::Begun { waited: since.elapsed() }
-    }
-
-    /// Call it when all complete requests have run. If `input` holds the start of a large one, this adds what else has arrived, and
-    /// never waits. That is `read_ahead` first, which it empties. Returns whether it has added anything: `turn` is then extended.
-    ///
-    /// With a turn for each read, the large requests of a crowd would advance together, and all be late.
-    #[inline]
-    pub fn read_rest(
-        &mut self,
-        turn: Turn,
-        share: &FairShare,
-        stream: &mut (impl AsyncRead + Unpin),
-        input: &mut (impl BufMut + AsRef<[u8]>),
-        read_ahead: &mut Vec<u8>,
-    ) -> bool {
-        let len = input.as_ref().len();
-        let Turn::Begun { waited } = turn else { return false };
-        if len < LARGE_INPUT_BYTES.get() {
-            return false;
-        }
-        let ahead_len = read_ahead.len();
-        input.put_slice(&std::mem::take(read_ahead));
-        // The connection's next wait for input registers its waker.
-        let has_ended = read_up_to_batch(stream, input, ahead_len, &mut Context::from_waker(Waker::noop()));
-        share.spend_on_read(input.as_ref().len() - len - ahead_len);
-        if has_ended && waited >= SILENCE && !std::mem::replace(&mut self.has_ended_at_once, true) {
-            share.note_departure(waited);
-        }
-        let has_added = input.as_ref().len() > len;
-        reached!("the rest of a large request is read in the same turn", if has_added);
-        has_added
     }
 
     /// Returns once the client sends no more, while `is_leaderless` or just after a pause. The caller then drops the request, which would
@@ -276,12 +210,13 @@ async fn closed_during_wait(
     stream: &mut (impl AsyncRead + Unpin),
     input: &mut (impl BufMut + AsRef<[u8]>),
 ) -> Close {
-    let long_at = Instant::now() + SILENCE;
+    let silence = SILENT_CHECKS_MIN * CHECK_INTERVAL;
+    let long_at = Instant::now() + silence;
     sleep(CHECK_INTERVAL).await;
     let mut was_silent = false;
     let mut has_had_turn = false;
     while input.as_ref().len() < READ_AHEAD_BYTES {
-        match timeout(SILENCE, stream.read_buf(input)).await {
+        match timeout(silence, stream.read_buf(input)).await {
             Err(_) => was_silent = true,
             Ok(Ok(bytes @ 1..)) => {
                 was_silent = false;
@@ -302,8 +237,6 @@ async fn closed_during_wait(
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::AsyncWriteExt;
-
     use super::*;
     use crate::Tasks;
 
@@ -346,63 +279,11 @@ mod tests {
                 sleep(Duration::from_secs(1)).await;
                 ahead.await;
             };
-            tokio::join!(check.take_turn(&share, LARGE_INPUT_BYTES.get(), &mut stream, &mut input), others);
+            tokio::join!(check.take_turn(&share, LARGE_INPUT_BYTES, &mut stream, &mut input), others);
             assert_eq!(check.has_left(), has_left);
             assert!(!check.begin_writes(LARGE_WRITE_BYTES - 1));
             assert!(has_left || check.begin_writes(LARGE_WRITE_BYTES));
         }
-    }
-
-    #[sim_test::test]
-    async fn a_turn_reads_the_rest_of_a_large_write_and_drops_it_only_if_its_client_closed_during_a_long_wait()
-     {
-        for (waited, is_closed, is_dropped) in
-            [(SILENCE, true, true), (SILENCE / 2, true, false), (100 * SILENCE, false, false)]
-        {
-            let mut check = HangupCheck::new(&Tasks::default().lifecycle(), Abandonment::default());
-            let (mut stream, mut client) = tokio::io::duplex(LARGE_WRITE_BYTES);
-            client.write_all(&[3; LARGE_WRITE_BYTES]).await.unwrap();
-            if is_closed {
-                client.shutdown().await.unwrap();
-            }
-            let start = vec![1; LARGE_INPUT_BYTES.get()];
-            let mut input = start.clone();
-            let mut read_ahead = vec![2];
-            let share = FairShare::default();
-            assert!(check.read_rest(
-                Turn::Begun { waited },
-                &share,
-                &mut stream,
-                &mut input,
-                &mut read_ahead
-            ));
-            assert!(input == [start, vec![2], vec![3; LARGE_WRITE_BYTES]].concat() && read_ahead.is_empty());
-            assert_eq!(check.begin_writes(LARGE_WRITE_BYTES), is_dropped);
-            assert!(!check.has_left());
-        }
-    }
-
-    #[sim_test::test]
-    async fn a_turn_is_extended_once_by_at_most_a_batch_and_never_for_a_short_request() {
-        let mut check = HangupCheck::new(&Tasks::default().lifecycle(), Abandonment::default());
-        let large = LARGE_INPUT_BYTES.get();
-        for (turn, len, added) in
-            [(Turn::AT_ONCE, large, 1 << 20), (Turn::Extended, large, 0), (Turn::AT_ONCE, large - 1, 0)]
-        {
-            let mut input = vec![0; len];
-            let mut endless = tokio::io::repeat(0);
-            check.read_rest(turn, &FairShare::default(), &mut endless, &mut input, &mut Vec::new());
-            assert_eq!(input.len() - len, added);
-        }
-    }
-
-    #[test]
-    fn only_an_extended_turn_outlasts_a_read_and_only_up_to_a_batch() {
-        let large = LARGE_INPUT_BYTES.get();
-        assert_eq!(Turn::Extended.for_next_read(large), Turn::Extended);
-        assert_eq!(Turn::Extended.for_next_read(large - 1), Turn::AT_ONCE);
-        assert_eq!(Turn::Extended.for_next_read(READ_AHEAD_BYTES), Turn::AT_ONCE);
-        assert_eq!(Turn::Begun { waited: SILENCE }.for_next_read(large), Turn::AT_ONCE);
     }
 
     #[sim_test::test]

@@ -30,7 +30,7 @@ use sim_hooks::{planted, reached};
 use tokio::sync::watch;
 
 pub use self::abandonment::{Abandonment, WRITE_DROPPED, count_abandoned_writes, write_metrics};
-pub use self::hangup::{HangupCheck, Turn};
+pub use self::hangup::HangupCheck;
 use self::pause::PauseDetector;
 pub use self::round_time::{RoundTime, RoundTimer, poll_round};
 pub use self::socket::close;
