@@ -14,6 +14,9 @@ pub const DIRECTED_RUNS: &[&str] = &[
     "marks/applications",
 ];
 
+/// `cargo xtask check speed/overload` shows it.
+const LARGE_VALUES: &str = "While impatient clients overload a member with large values, half or more of its work can be wasted, and reads can take over a second.";
+
 pub struct Service {
     pub name: &'static str,
     /// Its cells in the README, before and after its maturity.
@@ -56,9 +59,7 @@ pub const SERVICES: &[Service] = &[
         clients: &["redis-py", "ioredis", "ioredis, with settings", "node-redis", "RQ", "redis-py, a renewed lock", "`CLIENT REPLY OFF`"],
         limits: &["limits/redis"],
         browser_tests: &[],
-        known_faults: &[
-            "While impatient clients overload a member with large values, most of its work is wasted, and reads can take over a second.",
-        ],
+        known_faults: &[LARGE_VALUES],
     },
     Service {
         name: "memcached",
@@ -69,7 +70,7 @@ pub const SERVICES: &[Service] = &[
         clients: &["pymemcache", "pymemcache, with settings", "pymemcache, `noreply`"],
         limits: &["limits/memcached"],
         browser_tests: &[],
-        known_faults: &[],
+        known_faults: &[LARGE_VALUES],
     },
     Service {
         name: "ZooKeeper",
