@@ -153,9 +153,7 @@ impl System for Queues {
 
     fn fire(&mut self, env: &mut Env, node: NodeId, (): ()) -> Step {
         let now = env.now();
-        if let Some(end) =
-            env.nodes().map(|node| env.machine(node).paused_until).max().filter(|end| *end > Time(0))
-        {
+        if let Some(end) = end_of_pauses(env) {
             self.recovered_at = end + RECOVERY_TIME;
         }
         let mut member = self.members[index(node)].take().expect("only a running member has timers");
@@ -198,7 +196,9 @@ impl System for Queues {
 
     fn check_end(simulation: &mut Simulation<Queues>) -> Result<(), Violation> {
         simulation.system.has_clients = false;
-        simulation.run_for(RECOVERY_TIME + WAIT_MAX)?;
+        // A pause can outlast the other faults.
+        let paused_for = end_of_pauses(&simulation.env).unwrap_or(Time(0)).since(simulation.env.now());
+        simulation.run_for(paused_for + RECOVERY_TIME + WAIT_MAX)?;
         match simulation.system.members.iter().flatten().find(|member| member.thinking.len() < 2) {
             Some(member) => {
                 let detail =
@@ -342,6 +342,11 @@ impl Member {
         };
         self.queue.push(now, arrival, write);
     }
+}
+
+/// `None` if no running member has been paused.
+fn end_of_pauses(env: &Env) -> Option<Time> {
+    env.nodes().map(|node| env.machine(node).paused_until).max().filter(|end| *end > Time(0))
 }
 
 /// `x.queue`: a write has ended in the way that the report counts under `key`.

@@ -23,6 +23,12 @@ fn restarted_members_do_not_starve_the_scripts_of_another() {
 }
 
 #[test]
+fn a_member_that_is_paused_beyond_the_faults_is_judged_after_it_wakes() {
+    let schedule = Some("at 11s for 8s pause n2".parse().expect("a schedule"));
+    assert_eq!(failed_check(&Options { schedule, ..without_faults() }, COSTLY), None);
+}
+
+#[test]
 fn at_twice_the_capacity_nearly_all_work_is_useful() {
     for seed in [COSTLY, LARGE, SCRIPTS] {
         let statistics = report(&without_faults(), seed).statistics;
