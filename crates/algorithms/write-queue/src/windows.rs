@@ -128,7 +128,9 @@ impl ByteWindow {
         is_probe: bool,
         lag_max: Duration,
     ) {
-        if is_probe && self.is_probing(now) {
+        // A probe also waits for the writes of other members. So a quicker answer is the better measure.
+        let is_quicker = !self.is_probing(now) && self.base_latency.is_some_and(|(base, _)| latency < base);
+        if is_quicker || (is_probe && self.is_probing(now)) {
             let interval = PROBE_INTERVAL_MIN.max(latency * PROBE_INTERVAL_LATENCIES);
             self.base_latency = Some((latency, now + interval));
         }

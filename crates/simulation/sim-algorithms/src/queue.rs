@@ -13,7 +13,7 @@ use std::time::Duration;
 use event_schema::Details;
 use sim_kernel::Violation;
 use sim_kernel::random::{self, Purpose, millis_between};
-use sim_kernel::schedule::{CrashPoint, Schedule};
+use sim_kernel::schedule::{CrashPoint, Fault, Schedule, Timed};
 use storage::SimDisk;
 use types::{NodeId, Rng, Time};
 use write_queue::{Arrival, Client, Effect, Log, Pass, Turns, Verdict, WriteQueue};
@@ -55,6 +55,8 @@ pub(crate) struct Queues {
     members: Vec<Option<Member>>,
     /// Waits that began before this are not judged by their length.
     recovered_at: Time,
+    /// A pause can outlast the other faults.
+    pauses_end_at: Time,
     has_clients: bool,
     violation: Option<Violation>,
 }
@@ -118,9 +120,15 @@ impl System for Queues {
             log: SharedLog::default(),
             members: env.nodes().map(|_| None).collect(),
             recovered_at: Time(0),
+            pauses_end_at: Time(0),
             has_clients: true,
             violation: None,
         }
+    }
+
+    fn prepare(&mut self, faults: &[Timed]) {
+        let pauses = faults.iter().filter(|timed| matches!(timed.fault, Fault::Pause { .. }));
+        self.pauses_end_at = pauses.map(|timed| timed.at + timed.lasts).max().unwrap_or(Time(0));
     }
 
     fn boot(&mut self, env: &mut Env, node: NodeId) -> Step {
@@ -133,7 +141,7 @@ impl System for Queues {
             in_flight: BTreeMap::new(),
             script: None,
             thinking: vec![(Kind::Renewal, env.now()), (self.crowd, env.now())],
-            clock: Rc::default(),
+            clock: Rc::new(Cell::new(env.now())),
         };
         self.members[index(node)] = Some(member.with_bug_of(&self.options));
         env.set_timer(node, env.now(), ());
@@ -153,11 +161,16 @@ impl System for Queues {
 
     fn fire(&mut self, env: &mut Env, node: NodeId, (): ()) -> Step {
         let now = env.now();
-        if let Some(end) = end_of_pauses(env) {
+        if let Some(end) =
+            env.nodes().map(|node| env.machine(node).paused_until).max().filter(|end| *end > Time(0))
+        {
             self.recovered_at = end + RECOVERY_TIME;
         }
         let mut member = self.members[index(node)].take().expect("only a running member has timers");
-        member.clock.set(now);
+        // Healing forgets a pause that has not ended. If all others were down until then, only the missed ticks show it.
+        if now.since(member.clock.replace(now)) > TICK {
+            self.recovered_at = self.recovered_at.max(now + RECOVERY_TIME);
+        }
         self.apply(env, &mut member);
         if let Some((write, _)) = member.script.take_if(|(_, ends_at)| *ends_at <= now) {
             member.in_flight.insert(self.log.append(now, node, Kind::ScriptEnd), (write, None));
@@ -196,8 +209,7 @@ impl System for Queues {
 
     fn check_end(simulation: &mut Simulation<Queues>) -> Result<(), Violation> {
         simulation.system.has_clients = false;
-        // A pause can outlast the other faults.
-        let paused_for = end_of_pauses(&simulation.env).unwrap_or(Time(0)).since(simulation.env.now());
+        let paused_for = simulation.system.pauses_end_at.since(simulation.env.now());
         simulation.run_for(paused_for + RECOVERY_TIME + WAIT_MAX)?;
         match simulation.system.members.iter().flatten().find(|member| member.thinking.len() < 2) {
             Some(member) => {
@@ -342,11 +354,6 @@ impl Member {
         };
         self.queue.push(now, arrival, write);
     }
-}
-
-/// `None` if no running member has been paused.
-fn end_of_pauses(env: &Env) -> Option<Time> {
-    env.nodes().map(|node| env.machine(node).paused_until).max().filter(|end| *end > Time(0))
 }
 
 /// `x.queue`: a write has ended in the way that the report counts under `key`.

@@ -24,8 +24,16 @@ fn restarted_members_do_not_starve_the_scripts_of_another() {
 
 #[test]
 fn a_member_that_is_paused_beyond_the_faults_is_judged_after_it_wakes() {
-    let schedule = Some("at 11s for 8s pause n2".parse().expect("a schedule"));
-    assert_eq!(failed_check(&Options { schedule, ..without_faults() }, COSTLY), None);
+    for others in ["", "at 10s for 5s crash n1\nat 10s for 5s crash n3\n"] {
+        let schedule = Some(format!("{others}at 11s for 8s pause n2").parse().expect("a schedule"));
+        assert_eq!(failed_check(&Options { schedule, ..without_faults() }, COSTLY), None, "{others}");
+    }
+}
+
+/// Each member's probe waits for the others' large writes. If that counts as the base latency, all windows grow too far.
+#[test]
+fn five_members_with_large_writes_keep_the_log_short() {
+    assert_eq!(failed_check(&Options { nodes: Some(5), ..without_faults() }, 265), None);
 }
 
 #[test]
