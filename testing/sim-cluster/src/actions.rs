@@ -13,7 +13,10 @@ use crate::forks::MemberCopy;
 use crate::mix::Feature;
 use crate::setup::Setup;
 use crate::site::{Lane, Site};
-use crate::{damage, failing_requests, mild};
+use crate::{damage, failing_requests, journal, mild};
+
+/// What a process logs when a peer takes it for the second one of its member.
+const REFUSED_AS_COPY: &str = "it has found another process of member";
 
 /// One procedure.
 pub struct Action {
@@ -148,6 +151,15 @@ fn clone(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
         }
     });
     Ok(())
+}
+
+/// A clone that reaches the peers before its original does becomes the member. The original then stays refused until it is restarted.
+/// Call it once the network has healed. Returns whether it has ended that process.
+pub fn end_refused_original(site: &mut Site) -> anyhow::Result<bool> {
+    let is_refused = |node: &usize| journal::has_logged(site.cluster.nodes[*node].ip, REFUSED_AS_COPY);
+    let Some(node) = site.cloned.filter(is_refused) else { return Ok(false) };
+    kill(site, node, Duration::ZERO)?;
+    Ok(true)
 }
 
 /// A copy that advertises its own address ends when its original does. Alone it would be a move, which the clients cannot follow.

@@ -83,6 +83,14 @@ pub fn record_fault(timed: &Timed) {
     journal().faults += &format!("{}\n", Timed { at, ..timed.clone() });
 }
 
+/// Whether the process that runs at `ip` now has logged `text`.
+pub fn has_logged(ip: Ipv4Addr, text: &str) -> bool {
+    let node = node_at(ip);
+    let journal = journal();
+    let own = journal.events.iter().rev().filter(|(_, place, ..)| *place == node);
+    own.take_while(|(_, _, kind, _)| *kind != Kind::Restart).any(|(.., line)| line.contains(text))
+}
+
 /// The faults of the schedule that have begun.
 pub fn fault_count() -> usize {
     journal().faults.lines().count()

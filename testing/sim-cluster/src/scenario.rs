@@ -26,8 +26,8 @@ use crate::services::CLIENT_TLS;
 use crate::setup::{KEY_FILE, Setup};
 use crate::site::Site;
 use crate::{
-    archive, attrition, bucket, client_tls, damage, disks, faults, first_start, forks, initial_root, journal,
-    lasting, mild, mirror, narrow,
+    actions, archive, attrition, bucket, client_tls, damage, disks, faults, first_start, forks, initial_root,
+    journal, lasting, mild, mirror, narrow,
 };
 
 /// A member is cut off after 3 s and stalled after 5 s, and then needs a few rounds of checks to act.
@@ -125,7 +125,11 @@ fn heal(site: &mut Site) -> Result<(), Failure> {
     journal::record(None, Kind::Net, "heal");
     site.heal();
     sim_hooks::simulated::rest_buggify();
-    check("the operator finishes", settle(site))
+    check("the operator finishes", settle(site))?;
+    if check("harness", actions::end_refused_original(site))? {
+        check("the operator finishes", settle(site))?;
+    }
+    Ok(())
 }
 
 /// All workloads must have ended.

@@ -81,7 +81,7 @@ fn duplicates(context: &Context) -> Vec<Condition> {
                 format!(
                     "member {name} runs twice: at {original}, and in a second process that connects from {copy} and is refused"
                 ),
-                "stop the second process, and delete its copy of the data directory",
+                "stop the second process, and delete its copy of the data directory; if it is the only one left, restart it instead",
             ),
             None => (
                 format!(
