@@ -45,8 +45,8 @@ pub enum Error {
         "this member cannot set a time to live until it has compared its clock with a majority of the members"
     )]
     UncheckedClock,
-    /// The replica stopped before it answered.
-    #[error("the keyspace is stopping on this member; a write may still take effect")]
+    /// The replica stopped before it answered, or did not answer in time.
+    #[error("the keyspace is stopping or stalled on this member; a write may still take effect")]
     Stopped,
 }
 
