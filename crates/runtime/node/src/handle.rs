@@ -72,6 +72,11 @@ impl Handle {
         self.shared.id
     }
 
+    /// The random number that identifies this replica's disk. A replica without files has a new one in each run.
+    pub fn incarnation(&self) -> u64 {
+        self.shared.incarnation
+    }
+
     /// The connections to this group's other replicas.
     pub fn transport(&self) -> &Arc<Peers> {
         &self.peers

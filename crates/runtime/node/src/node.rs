@@ -269,8 +269,9 @@ fn launch<P: Driven>(
     }
     shared.set_version(state.version);
     shared.has_old_disk = has_old_disk.into();
+    shared.incarnation = core.incarnation();
     let shared = Arc::new(shared);
-    let start_files = start.map(|start| start.open(config, &shared, core.incarnation(), byzantine_max));
+    let start_files = start.map(|start| start.open(config, &shared, shared.incarnation, byzantine_max));
     if is_comparable {
         config.port.starts.opened(Position { group: shared.cluster_id(), replica: id, slot: log_end });
     }

@@ -104,6 +104,8 @@ pub struct Notice {
 pub(crate) struct Shared {
     /// This replica's id in its group.
     pub(crate) id: NodeId,
+    /// The random number that identifies this replica's disk.
+    pub(crate) incarnation: u64,
     /// The member that runs this replica.
     pub(crate) host: NodeId,
     pub(crate) hosts: Arc<ReplicaHosts>,
@@ -195,6 +197,7 @@ impl Shared {
             uses_journal: AtomicBool::new(false),
             is_learner: AtomicBool::new(false),
             has_old_disk: AtomicBool::new(false),
+            incarnation: 0,
             is_full_member: AtomicBool::new(false),
             waiting: watch::channel(Some(Waiting::Leader)).0,
             leader: watch::channel(None).0,

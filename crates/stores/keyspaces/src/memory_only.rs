@@ -243,8 +243,15 @@ impl Keyspaces {
 /// A replica's configuration, if the group is bootstrapped and the replica votes in it.
 fn vote_of(group: &RunningGroup) -> Option<Membership> {
     let status = group.node.replication();
-    let votes = status.membership.votes(group.node.replica_id()) && status.role != Role::Recovering;
-    (votes && status.membership.is_pinned()).then(|| Membership::clone(&status.membership))
+    let votes = status.role != Role::Recovering
+        && counts_this_run(&status.membership, group.node.replica_id(), group.node.incarnation());
+    votes.then(|| Membership::clone(&status.membership))
+}
+
+/// An initial replica that restarts before its group is ready bootstraps again, and so is not `Recovering`. It may then receive
+/// a configuration that pins its earlier run, and the replicas that have finished the bootstrap ignore its vote.
+fn counts_this_run(membership: &Membership, replica: NodeId, incarnation: u64) -> bool {
+    membership.is_pinned() && membership.votes(replica) && membership.disk(replica) == Some(incarnation)
 }
 
 /// A host that has not answered may have its vote, unless it is `given_up`.
@@ -294,6 +301,13 @@ mod tests {
         let hosts = || ids().zip(hosts.chars());
         let given_up = hosts().filter(|(_, host)| *host == 'x').map(|(member, _)| member).collect();
         outlook(&group, &hosts().filter(|(_, host)| !"?x".contains(*host)).map(report).collect(), &given_up)
+    }
+
+    #[test]
+    fn a_replica_has_no_vote_in_a_configuration_that_pins_its_earlier_run() {
+        let membership = Membership::of_disks([(NodeId(1), 11), (NodeId(2), 21)]);
+        assert!(counts_this_run(&membership, NodeId(2), 21));
+        assert!(!counts_this_run(&membership, NodeId(2), 23));
     }
 
     #[test]
