@@ -110,6 +110,15 @@ impl Client {
         })
     }
 
+    /// Creates a token, and returns its secret. An attempt without an answer may have made one, which the next revokes.
+    pub fn create_token(&self, user: &str, name: &str) -> anyhow::Result<String> {
+        crate::wait::eventually(|| {
+            self.run(&format!("token create {user} {name}")).inspect_err(|_| {
+                self.run(&format!("token revoke {user} {name}")).ok(); // there may be none
+            })
+        })
+    }
+
     fn execute(&self, line: &str) -> anyhow::Result<Output> {
         let mut command = self.command(line);
         match simulated::installed() {

@@ -122,7 +122,7 @@ fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>
 
 /// Time limits apply from here on.
 fn heal(site: &mut Site) -> Result<(), Failure> {
-    journal::record(None, Kind::Net, "heal");
+    journal::record(None, Kind::Net, journal::HEAL);
     site.heal();
     sim_hooks::simulated::rest_buggify();
     check("the operator finishes", settle(site))?;
@@ -233,8 +233,7 @@ fn enable_authentication(site: &Site) -> anyhow::Result<()> {
         let grant = format!("role grant-permission althing:anonymous readwrite  --prefix --keyspace {name}");
         eventually(|| admin.run(&grant))?;
     }
-    let created = admin.json("token create root operator --json")?;
-    net::set_token(Some(created["token"].as_str().context("no token was printed")?.to_owned()));
+    net::set_token(Some(admin.create_token("root", "operator")?));
     Ok(())
 }
 

@@ -70,7 +70,7 @@ impl LimitedUsers {
                 eventually(|| admin.run(&grant))?;
             }
             // Last, so that a member which accepts the token also knows the permissions.
-            let token = admin.run(&format!("token create {name} client"))?;
+            let token = admin.create_token(name, "client")?;
             anyhow::Ok(User { name, token })
         };
         let users = USERS.into_iter().map(add).collect::<anyhow::Result<_>>()?;
