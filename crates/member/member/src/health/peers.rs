@@ -1,6 +1,6 @@
 //! Asks the other members for their clocks and their replicas' progress.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
@@ -109,17 +109,17 @@ fn answer(keyspaces: &Keyspaces) -> Answer {
 }
 
 async fn run(context: Context) {
-    // A cluster that has only `default` and was told to fall silent when idle stays silent.
-    while context.keyspaces.config().quiesce_after.is_some() && !context.keyspaces.has_catalog() {
-        cluster_time::set(Agreement::Alone);
-        tokio::time::sleep(INTERVAL).await;
-    }
     let mut clock = ClockWatch::start();
     for round in 0.. {
-        let mut others: Vec<_> = context.host.members().iter().map(|member| member.id).collect();
-        others.retain(|id| id.0 != context.host.member_id());
+        if is_silent(&context) {
+            stay_silent(&context).await;
+            clock = ClockWatch::start();
+        }
+        let voters = known_voters(&context).await;
+        let applied = context.host.members().into_iter().map(|member| member.id);
+        let others = others(NodeId(context.host.member_id()), applied, &voters);
         context.health.state().peers.0.retain(|id, _| others.contains(id));
-        let clocks = ask_all(&context, &others, &mut clock).await;
+        let clocks = ask_all(&context, &others, &voters, &mut clock).await;
         let conditions = clock.compare(&context, &clocks);
         context.health.state().of_clock = conditions;
         let interval = if round < FIRST_ROUNDS { FIRST_INTERVAL } else { INTERVAL };
@@ -127,10 +127,47 @@ async fn run(context: Context) {
     }
 }
 
+/// A cluster that has only `default` and was told to fall silent when idle stays silent. A member knows that only once it has caught up.
+fn is_silent(context: &Context) -> bool {
+    let keyspaces = &context.keyspaces;
+    keyspaces.config().quiesce_after.is_some()
+        && keyspaces.default_store().waiting().is_none()
+        && !keyspaces.has_catalog()
+}
+
+async fn stay_silent(context: &Context) {
+    cluster_time::set(Agreement::Alone);
+    context.health.state().peers.0.clear();
+    context.health.state().of_clock.clear();
+    while is_silent(context) {
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// Waits for a configuration. Without one, this member's clock would count as a majority.
+async fn known_voters(context: &Context) -> Vec<NodeId> {
+    loop {
+        let (voters, _) = context.keyspaces.default_store().voters();
+        if !voters.is_empty() {
+            return voters;
+        }
+        tokio::time::sleep(FIRST_INTERVAL).await;
+    }
+}
+
+/// The members to ask. After a restart, the `applied` members are those of the last checkpoint, and may include none of the `voters`.
+fn others(me: NodeId, applied: impl Iterator<Item = NodeId>, voters: &[NodeId]) -> BTreeSet<NodeId> {
+    applied.chain(voters.iter().copied()).filter(|id| *id != me).collect()
+}
+
 /// Returns the clocks of `others`, with `None` for each voter that was not heard. A silent learner is left out: the cluster serves
 /// without it, so it must not raise the majority.
-async fn ask_all(context: &Context, others: &[NodeId], watch: &mut ClockWatch) -> Vec<Option<Offset>> {
-    let (voters, _) = context.keyspaces.default_store().voters();
+async fn ask_all(
+    context: &Context,
+    others: &BTreeSet<NodeId>,
+    voters: &[NodeId],
+    watch: &mut ClockWatch,
+) -> Vec<Option<Offset>> {
     let mut clocks: BTreeMap<_, _> =
         others.iter().filter(|id| voters.contains(id)).map(|id| (*id, None)).collect();
     let mut answers: FuturesUnordered<_> =
@@ -175,4 +212,15 @@ async fn ask(context: &Context, member: NodeId) -> Option<Offset> {
 types::wire_fields! {
     Answer { clock, replicas }
     PeerReplica { group, applied, is_in_sync }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn voters_that_are_newer_than_the_checkpoint_are_asked() {
+        let asked = others(NodeId(5), [1, 2].map(NodeId).into_iter(), &[4, 5, 6].map(NodeId));
+        assert_eq!(asked, [1, 2, 4, 6].map(NodeId).into());
+    }
 }
