@@ -142,7 +142,8 @@ const EXTRAS: &[Service] = &[
     service!("settings", 25, |cluster| Settings::new(cluster, rand::random())).on(TUNED, REDIS),
     service!("limited-users", 60, |cluster| LimitedUsers::new(cluster)?).needing(Feature::Authentication),
     service!("acl-users", 30, AclUsers { keyspace: "guarded", login: ROOT }).on("guarded", REDIS).needing(Feature::Authentication),
-    service!(CLIENT_TLS, 20, |cluster| Handshakes::new(cluster)?).on(client_tls::KEYSPACE, REDIS),
+    // Its ports and certificates are for the members' first addresses.
+    service!(CLIENT_TLS, 20, |cluster| Handshakes::new(cluster)?).on(client_tls::KEYSPACE, REDIS).excluding(&[Feature::Disks]),
     service!(CACHE, 6, Cache("lru")).on("lru", REDIS),
     service!("redis-followers", 8, Followers("followed")).on("followed", REDIS),
     service!("redis-fallback", 8, Fallback("moved")).on("moved", REDIS),
