@@ -52,7 +52,8 @@ fn check_fault(site: &mut Site, victim: usize, fault: Fault) -> anyhow::Result<S
 
     slowly("the nodes are those of the members, and alive", || check_nodes(site, other))?;
     let service = json!({ "Name": SERVICE, "Check": { "TTL": "1h", "Status": "passing" } });
-    net::json(own, "PUT /v1/agent/service/register", &service)?;
+    // A member that has just been replaced owns the node for five more seconds.
+    slowly("the service is registered", || net::json(own, "PUT /v1/agent/service/register", &service))?;
     await_service(other, &[site.cluster.name(victim)])?;
     let holder = slowly("the holder has a session", || session(own))?;
     let successor = slowly("the successor has a session", || session(other))?;

@@ -34,6 +34,8 @@ use crate::{
 const DETECTION_LIMIT: Duration = Duration::from_secs(9);
 /// Besides its schedule, a run takes no longer than this.
 const LENGTH_MAX: Duration = Duration::from_secs(900);
+/// Buggify points can depose every leader within a second. They stop if the set-up takes this long, since its steps have time limits.
+const BUGGIFIED_START_MAX: Duration = Duration::from_secs(90);
 const POLL: Duration = Duration::from_millis(100);
 const KEY: &str = "c2ltdWxhdGVkLWNsdXN0ZXItZGF0YS1rZXktMDAwMDE=";
 pub const ROOT: &str = "root:simulated";
@@ -57,6 +59,9 @@ pub fn run(setup: Setup, schedule: Schedule, stop_after: Option<Duration>) -> Re
     });
     while !scenario.is_finished() && journal::failure().is_none() && !has_stopped() {
         std::thread::sleep(POLL);
+        if faults_began.get().is_none() && sim_env::now() > BUGGIFIED_START_MAX {
+            sim_hooks::simulated::rest_buggify();
+        }
         if sim_env::now() > limit {
             journal::fail(Failure::new("liveness", "a client or a command never returns"));
         }
