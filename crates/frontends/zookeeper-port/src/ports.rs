@@ -28,7 +28,7 @@ use crate::service::Service;
 use crate::word_only::word_only;
 use crate::words::Word;
 
-/// How long a new connection waits for the keyspace to be created or loaded.
+/// How long a new connection waits for the keyspace to be created or loaded, and a new session for an election.
 const START_WAIT: Duration = Duration::from_secs(3);
 
 /// How long a new connection waits for the catalog, if this member does not know the keyspace.
@@ -182,6 +182,12 @@ impl Server {
     async fn serve_session(mut self, stream: &mut dyn Stream, peer: Peer, mut input: BytesMut) {
         let started = timeout(START_WAIT, self.service.wait_for(Option::is_some)).await;
         let service = started.ok().and_then(|service| service.ok()?.clone());
+        // A client that has a session must not spend its timeout here, and is sent on at once.
+        if let Some(service) = service.as_ref().filter(|service| service.is_electing())
+            && peek_handshake(stream, &mut input).await.is_some_and(|request| request.session == 0)
+        {
+            timeout(START_WAIT, service.election_ended()).await.ok();
+        }
         if let Some(service) = service.as_ref().filter(|service| service.is_stalled()) {
             // A client that knows no other member keeps its session for as long as it keeps trying.
             if let Some(request) = peek_handshake(stream, &mut input).await {

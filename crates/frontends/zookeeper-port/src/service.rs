@@ -16,6 +16,7 @@ use crate::admission::Admission;
 use crate::metrics::Counters;
 
 const SUPERVISION_INTERVAL: Duration = Duration::from_millis(200);
+const ELECTION_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(crate) struct Service {
     pub(crate) name: String,
@@ -57,6 +58,18 @@ impl Service {
     /// Whether new connections are accepted. Without a leader, or far behind it, their clients should try another member.
     pub(crate) fn is_serving(&self) -> bool {
         !self.is_closed() && self.store.node().leader().is_some() && self.store.node().outage().is_none()
+    }
+
+    /// Whether the replica has no leader, and has not yet been without one for long enough to count as cut off.
+    pub(crate) fn is_electing(&self) -> bool {
+        !self.is_closed() && self.store.node().leader().is_none() && self.store.node().outage().is_none()
+    }
+
+    /// Waits until the replica has a leader or is cut off.
+    pub(crate) async fn election_ended(&self) {
+        while self.is_electing() {
+            tokio::time::sleep(ELECTION_POLL_INTERVAL).await;
+        }
     }
 
     /// Whether the replica is far behind its leader. It then passes renewals on, and serves nothing else.
