@@ -201,11 +201,10 @@ impl Change {
             Step::Add => return Ok(self.ask(machines, |place, to| add(place, to, false))),
             Step::AddLearner => return Ok(self.ask(machines, |place, to| add(place, to, true))),
             Step::Replace => {
-                let url = machines.cluster().peer_url(node);
-                return Ok(self.run(
-                    machines,
-                    format!("members replace {name} --peer-urls {url} --no-wait --wait 20s"),
-                ));
+                let (client, url) = (machines.admin(), machines.cluster().peer_url(node));
+                return Ok(self.ask(machines, move |_, _| {
+                    requests::replace(client.clone(), name.clone(), url.clone())
+                }));
             }
             Step::Start => {
                 machines.set_member(node, true);

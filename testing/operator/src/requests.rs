@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use cluster::{Client, http};
 use etcd_proto::Channel;
 use etcd_proto::etcdserverpb as pb;
@@ -34,6 +34,14 @@ pub(crate) fn connect(address: SocketAddr, token: Option<String>) -> Channel {
 
 pub(crate) async fn run(client: Client, line: String) -> anyhow::Result<()> {
     client.run_async(line).await.map(drop)
+}
+
+/// For a few seconds after a power cut, the others still count the member as running, and the command keeps it.
+pub(crate) async fn replace(client: Client, name: String, url: String) -> anyhow::Result<()> {
+    let said =
+        client.run_async(format!("members replace {name} --peer-urls {url} --no-wait --wait 20s")).await?;
+    ensure!(said.lines().any(|line| line.starts_with("added ")), "no member was added: {said}");
+    Ok(())
 }
 
 /// Either command may fail: the first once it is cancelled, and the second if it comes too early or too late. The workloads judge the data.
