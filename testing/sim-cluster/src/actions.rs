@@ -167,7 +167,14 @@ fn run_beside(site: &mut Site, node: usize, twin: sim_env::Process, lasts: Durat
     const POLL: Duration = Duration::from_millis(10);
     match lasts.checked_sub(POLL).filter(|_| !site.is_restarting(node)) {
         Some(left) => site.after(POLL, move |site| run_beside(site, node, twin, left)),
-        None => twin.kill(),
+        None => {
+            twin.kill();
+            // Under PBFT the original goes on although its copy was admitted. The copy may have published its own client URLs, which
+            // stay in the list of members until the original starts again.
+            if site.setup.has(Feature::Bft) {
+                site.try_after(POLL, move |site| kill(site, node, Duration::ZERO));
+            }
+        }
     }
 }
 
