@@ -60,7 +60,7 @@ pub(crate) struct ApplyThread<B: Binding> {
     timers: Arc<SharedTimers<B>>,
     /// The epoch in which this node leads, as last reported by the core thread.
     leads_in: Option<Epoch>,
-    /// The same, unless the group is read-only.
+    /// The same, unless the group is read-only or the state is incomplete.
     timers_run_in: Option<Epoch>,
     pending: ApplyBatch,
     visits: Visits,
@@ -294,6 +294,8 @@ impl<B: Binding> ApplyThread<B> {
 
     fn apply(&mut self, pending: &ApplyBatch) -> Result<(), NodeError> {
         let started = self.node.shared.clock.mono();
+        // A log that begins at the first slot completes such a state, too.
+        let was_incomplete = self.applier.machine().is_incomplete();
         self.binding.before_apply(self.applier.machine_mut());
         if let Some(replies) = self.applier.machine_mut().reply_budget().filter(|_| !self.builds_all_replies)
         {
@@ -342,6 +344,8 @@ impl<B: Binding> ApplyThread<B> {
         self.binding.committed(self.applier.machine(), &pending.entries, &mut output);
         if has_new_mode {
             self.binding.restored(self.applier.machine());
+        }
+        if has_new_mode || was_incomplete {
             self.lead(self.leads_in)?;
         }
         if self.node.shared.holds.is_contended()
@@ -417,11 +421,12 @@ impl<B: Binding> ApplyThread<B> {
         self.node.shared.tap.publish_mirroring(self.applier.mirror(), self.node.shared.keyspace.is_none())
     }
 
-    /// A read-only group runs no timers, so it expires nothing by its own clock.
+    /// A read-only group runs no timers, so it expires nothing by its own clock. Nor does a state that waits for a checkpoint:
+    /// under PBFT, the view can make its replica the primary all the same.
     fn lead(&mut self, epoch: Option<Epoch>) -> Result<(), NodeError> {
         self.leads_in = epoch;
-        self.timers_run_in =
-            epoch.filter(|_| self.applier.mirror().is_none_or(|mirror| mirror.mode == Mode::Writable));
+        let is_writable = self.applier.mirror().is_none_or(|mirror| mirror.mode == Mode::Writable);
+        self.timers_run_in = epoch.filter(|_| is_writable && !self.applier.machine().is_incomplete());
         self.timers.lead(self.timers_run_in, self.applier.machine()).map_err(|error| self.failed(&error))
     }
 
