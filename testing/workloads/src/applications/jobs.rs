@@ -32,7 +32,8 @@ pub struct History {
     /// From the push to its reply.
     acknowledged: BTreeMap<u64, Range<Instant>>,
     delivered: Vec<(u64, Instant)>,
-    unanswered_pops: usize,
+    /// From the pop to the error.
+    unanswered_pops: Vec<Range<Instant>>,
     /// To a command that was pipelined behind a pop.
     wrong_reply: Option<String>,
     queued: Vec<u64>,
@@ -72,9 +73,9 @@ impl Workload for Jobs {
         }
         let lost: Vec<_> = history.acknowledged.iter().filter(|(job, _)| !found.contains(job)).collect();
         for (job, push) in &lost {
-            let queued = push.start..history.latest_pop(push);
+            let under_way = push.start..history.latest_reply(push);
             let fault =
-                incidents::fault_during(&history.incidents, &queued, AFTERMATH).with_context(|| {
+                incidents::fault_during(&history.incidents, &under_way, AFTERMATH).with_context(|| {
                     format!(
                         "job {job} was acknowledged and is lost, although no fault could lose a reply then"
                     )
@@ -82,10 +83,10 @@ impl Workload for Jobs {
             excuses::grant("a job's reply was lost", fault);
         }
         ensure!(
-            lost.len() <= history.unanswered_pops,
+            lost.len() <= history.unanswered_pops.len(),
             "{} jobs are lost, and only {} pops went unanswered",
             lost.len(),
-            history.unanswered_pops
+            history.unanswered_pops.len()
         );
         ensure!(!history.delivered.is_empty(), "no job was delivered");
         Ok(format!("{} jobs delivered, and {} lost during faults", history.delivered.len(), lost.len()))
@@ -114,6 +115,13 @@ impl History {
         let deliveries = self.delivered.iter().filter(|(job, _)| is_later(job)).map(|(_, at)| *at);
         deliveries.min().unwrap_or_else(Instant::now)
     }
+
+    /// The reply to a job's pop can come later, if the worker's member lags. It is lost only when that pop ends without an answer.
+    fn latest_reply(&self, push: &Range<Instant>) -> Instant {
+        let popped = self.latest_pop(push);
+        let candidates = self.unanswered_pops.iter().filter(|pop| pop.start <= popped);
+        candidates.map(|pop| pop.end).fold(popped, Instant::max)
+    }
 }
 
 fn push(connection: &mut Connection, history: &Mutex<History>) -> anyhow::Result<()> {
@@ -138,9 +146,11 @@ fn pop(member: SocketAddr, kept: &mut Option<Connection>, history: &Mutex<Histor
     // Some workers report in the same pipeline.
     let reports = lock(history).delivered.len().is_multiple_of(4);
     let lines = ["brpop jobs 2", "set worker alive", "llen no-list"];
+    let sent_at = Instant::now();
     let sent = connection.send_lines(if reports { &lines[..] } else { &lines[..1] });
-    let reply =
-        sent.and_then(|()| connection.read_text()).inspect_err(|_| lock(history).unanswered_pops += 1)?;
+    let reply = sent
+        .and_then(|()| connection.read_text())
+        .inspect_err(|_| lock(history).unanswered_pops.push(sent_at..Instant::now()))?;
     if let Some(job) = reply.strip_prefix("jobs ") {
         let delivery = (job.parse()?, Instant::now());
         lock(history).delivered.push(delivery);
@@ -161,24 +171,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_fault_while_it_was_queued_excuses_a_lost_job() {
+    fn only_a_fault_while_it_was_under_way_excuses_a_lost_job() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        let holds = |queued: &[u64], fault: Range<u64>, unanswered_pops| {
+        let holds = |queued: &[u64], fault: Range<u64>, unanswered_pops: &[(u64, u64)]| {
             let history = History {
                 sent: 2,
                 acknowledged: [(0, at(10)..at(11)), (1, at(12)..at(13))].into(),
                 delivered: vec![(1, at(14))],
-                unanswered_pops,
+                unanswered_pops: unanswered_pops.iter().map(|&(sent, ended)| at(sent)..at(ended)).collect(),
                 wrong_reply: None,
                 queued: queued.to_vec(),
                 incidents: vec![(Incident::Disturbance("cut"), at(fault.start)..at(fault.end))],
             };
             Jobs::check(&history).is_ok()
         };
-        assert!(holds(&[0], 0..1, 0) && holds(&[], 13..20, 1));
-        assert!(!holds(&[], 0..4, 1) && !holds(&[], 15..20, 1), "the fault was at another time");
-        assert!(!holds(&[], 13..20, 0), "every pop was answered");
-        assert!(!holds(&[0, 1], 13..20, 1), "a job was delivered and is still queued");
+        let pop = &[(9, 14)];
+        assert!(holds(&[0], 0..1, &[]) && holds(&[], 13..20, pop));
+        assert!(!holds(&[], 0..4, pop) && !holds(&[], 15..20, pop), "the fault was at another time");
+        assert!(holds(&[], 15..20, &[(9, 16)]), "the worker still waited for its reply");
+        assert!(!holds(&[], 15..20, &[(15, 16)]), "the pop began after the job had left");
+        assert!(!holds(&[], 13..20, &[]), "every pop was answered");
+        assert!(!holds(&[0, 1], 13..20, pop), "a job was delivered and is still queued");
     }
 }
