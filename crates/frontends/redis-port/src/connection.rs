@@ -135,7 +135,8 @@ impl Connection {
                 .await;
                 self.session.round = RoundTime::now();
             }
-            if self.session.blocked.is_some() {
+            let was_blocked = self.session.blocked.is_some();
+            if was_blocked {
                 // Mail may repeat the blocked command, or release the commands behind it.
                 self.check_after_pause().await?;
             }
@@ -153,6 +154,9 @@ impl Connection {
             }
             if self.session.has_newer_layout() {
                 Box::pin(moves::follow_layout(&mut self.session)).await;
+            }
+            if was_blocked && !self.input.is_empty() {
+                self.send_early().await;
             }
             self.run_commands().await?;
             if self.session.is_downloading {
@@ -237,6 +241,7 @@ impl Connection {
                 }
                 if start < self.input.len() {
                     self.check_after_pause().await?;
+                    self.send_early().await;
                 }
             }
             if self.unsent() > REPLY_BACKLOG_MAX {
@@ -487,6 +492,13 @@ impl Connection {
 
     fn unsent(&self) -> usize {
         self.session.chunks.bytes() + self.session.out.bytes.len() - self.sent
+    }
+
+    /// Sends as much as the socket takes at once. A popped element must not wait for the commands behind its pop: a stop could end the
+    /// connection before they finish.
+    async fn send_early(&mut self) {
+        // Those commands run also if the client has left, and the next write meets the error again.
+        _ = poll_fn(|cx| Poll::Ready(self.poll_write(cx))).await;
     }
 
     /// Waits until at most `left` bytes are unsent, as long as the client takes some now and then.
