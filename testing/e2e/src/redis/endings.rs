@@ -57,8 +57,30 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     println!(
         "redis: none of {jobs} jobs is lost or doubled by a rolling restart, a new setting or CLIENT KILL"
     );
+    pop_before_endless_script(&cluster)?;
+    println!("redis: a popped job does not wait for the commands behind its pop");
     freeze(&cluster)?;
     println!("redis: a member that wakes runs no command whose client has left");
+    Ok(())
+}
+
+/// A stop would close this connection in the end, and lose a reply that had not been sent.
+fn pop_before_endless_script(cluster: &Cluster) -> anyhow::Result<()> {
+    let (mut worker, mut other) = (cluster.redis("redis", 0)?, cluster.redis("redis", 0)?);
+    for must_wait in [true, false] {
+        if !must_wait {
+            other.expect("lpush urgent job", "1")?;
+        }
+        worker.send_lines(&["brpop urgent 0", "eval while(true)do--[[]]end 0"])?;
+        if must_wait {
+            until("the worker waits", || Ok(other.info("blocked_clients")? == "1"))?;
+            other.expect("lpush urgent job", "1")?;
+        }
+        let reply = worker.read_text().context("the job waits for the script")?;
+        ensure!(reply == "urgent job", "the pop is answered with {reply}");
+        eventually(|| other.expect("script kill", "OK"))?;
+        ensure!(worker.read_text().is_err(), "the script was not killed");
+    }
     Ok(())
 }
 
