@@ -141,7 +141,7 @@ impl Operator<'_> {
             None => self.resume(production, fork, orders)?,
         }
         if self.destination == Some(Destination::Backups) && fork.kind.loses_cluster() {
-            restore::await_backup(production, lost_ms)?;
+            restore::await_backup(production, lost_ms, fork.kind == Kind::Promotion)?;
         }
         if let Some(mirror) = bystander {
             mirror.check(production, fork.kind.loses_cluster())?;
