@@ -1,7 +1,9 @@
 //! What `operator WHO do=ACTION` does.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use cluster::items;
 use operator::{JOIN, Machines, Step};
 use rustix::process::Signal;
 use sim_hooks::Request;
@@ -9,6 +11,7 @@ use sim_kernel::random::millis_between;
 use workloads::applications::incidents::{self, Incident};
 use workloads::services::SHARDED;
 
+use crate::attrition::pass;
 use crate::forks::MemberCopy;
 use crate::mix::Feature;
 use crate::setup::Setup;
@@ -17,6 +20,8 @@ use crate::{damage, failing_requests, journal, mild};
 
 /// What a process logs when a peer takes it for the second one of its member.
 const REFUSED_AS_COPY: &str = "it has found another process of member";
+/// What a process logs when it learns that its disk is old.
+const OLD_DISK: &str = "is an old copy of this member's data";
 
 /// One procedure.
 pub struct Action {
@@ -160,6 +165,28 @@ pub fn end_refused_original(site: &mut Site) -> anyhow::Result<bool> {
     let Some(node) = site.cloned.filter(is_refused) else { return Ok(false) };
     kill(site, node, Duration::ZERO)?;
     Ok(true)
+}
+
+/// A new group needs the votes of all its replicas, and a replica on an old disk has none. The manual says to create such a keyspace again.
+pub fn recreate_keyspace_on_old_disk(site: &mut Site) -> anyhow::Result<()> {
+    const LOOKS: usize = 20;
+    if !site.setup.has_service("keyspaces") || !journal::has_logged_under_faults(OLD_DISK) {
+        return Ok(());
+    }
+    let mut stuck = BTreeSet::new();
+    for _ in 0..LOOKS {
+        pass(site, 1_000, 1_000)?;
+        let Ok(listed) = site.admin().json("keyspace list --json") else { continue };
+        let creating = items(&listed["keyspaces"]).find(|it| it["state"] == "creating");
+        let Some(name) = creating.and_then(|it| it["name"].as_str()) else { return Ok(()) };
+        stuck.insert(name.to_owned());
+    }
+    // Only the workload's own keyspaces, which it does not write to before they are ready.
+    if let Some(name) = stuck.pop_first().filter(|name| stuck.is_empty() && name.starts_with("temporary")) {
+        site.admin().insist(&format!("keyspace delete {name} --yes"), "does not exist")?;
+        site.admin().insist(&format!("keyspace create {name}"), "already exists")?;
+    }
+    Ok(())
 }
 
 /// A copy that advertises its own address ends when its original does. Alone it would be a move, which the clients cannot follow.

@@ -130,6 +130,7 @@ fn heal(site: &mut Site) -> Result<(), Failure> {
     journal::record(None, Kind::Net, journal::HEAL);
     site.heal();
     sim_hooks::simulated::rest_buggify();
+    check("harness", actions::recreate_keyspace_on_old_disk(site))?;
     check("the operator finishes", settle(site))?;
     if check("harness", actions::end_refused_original(site))? {
         check("the operator finishes", settle(site))?;
