@@ -22,6 +22,7 @@ pub const KEYSPACE: &str = "bulk";
 /// Bytes a second during the faults: 10, 100 and 1,000 Mbit/s.
 const RATES: [u64; 3] = [1_250_000, 12_500_000, 125_000_000];
 const OUTAGE_SECONDS: (u64, u64) = (3, 15);
+const ATTEMPTS: usize = 3;
 /// The period of the largest messages between idle members.
 const IDLE_SAMPLE: Duration = Duration::from_secs(3);
 
@@ -55,10 +56,30 @@ pub fn check(site: &mut Site) -> anyhow::Result<()> {
     let bytes_per_second = site.rng.between(600_000, RATES[0]);
     set_rates(site, bytes_per_second);
     let links = PeerLinks { key: site.next_key(), site, ips, bytes_per_second, idle_bytes };
-    journal::note(None, "checked", backlog::burst(&site.cluster, KEYSPACE, &links)?);
-    journal::note(None, "checked", backlog::outage(&site.cluster, KEYSPACE, &links, outage)?);
+    journal::note(
+        None,
+        "checked",
+        beside_archive(&links, || backlog::burst(&site.cluster, KEYSPACE, &links))?,
+    );
+    let backlog = || backlog::outage(&site.cluster, KEYSPACE, &links, outage);
+    journal::note(None, "checked", beside_archive(&links, backlog)?);
     limit_links(site);
     await_replicas(&site.admin())
+}
+
+/// Repeats a measurement that has failed while the archive wrote a base. A base is compressed, so its size understates its traffic.
+fn beside_archive(
+    links: &PeerLinks<'_>,
+    measure: impl Fn() -> anyhow::Result<String>,
+) -> anyhow::Result<String> {
+    for _ in 1..ATTEMPTS {
+        let archived = links.archived();
+        let outcome = measure();
+        if outcome.is_ok() || links.archived() == archived {
+            return outcome;
+        }
+    }
+    measure()
 }
 
 fn addresses(site: &Site) -> Vec<Ipv4Addr> {

@@ -31,7 +31,7 @@ pub trait Links {
     fn received_idle(&self, _member: usize, _time: Duration) -> u64 {
         0
     }
-    /// The most that an archive's writer can have read over the links so far.
+    /// What an archive's writer has read over the links so far, as it is stored.
     fn archived(&self) -> u64 {
         0
     }
