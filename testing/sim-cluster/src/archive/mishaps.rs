@@ -116,7 +116,9 @@ fn step_clocks(site: &mut Site) -> anyhow::Result<()> {
 fn drill(site: &mut Site) -> anyhow::Result<()> {
     let althing = Althing { binary: site.cluster.program().to_owned(), consensus: site.setup.protocol };
     let list = site.admin().json(&format!("snapshot list {} --json", with_key()))?;
+    // A writer that could not record its timeline has left an empty one.
     let source = items(&list["timelines"])
+        .filter(|it| it["from_ms"].is_u64())
         .last()
         .and_then(|it| it["location"].as_str())
         .context("there is no timeline")?;
