@@ -9,8 +9,8 @@
 //!
 //! - After every input, call [`Node::poll_output`] until it returns `None`.
 //! - Make each [`Write`] durable, in order, then call [`Node::handle_durable`]. The node holds back whatever depends on it.
-//! - The network may lose, delay and reorder messages. It delivers none to a disk that was wiped after the message was sent,
-//!   and none twice unless [`Message::is_idempotent`].
+//! - The network may lose, delay, reorder and duplicate messages. It delivers none to a disk that was wiped after the message was sent.
+//!   Unless [`Message::is_idempotent`], a second copy reaches the same process as the first, and fewer than 4,096 updates later.
 //! - A node that was out of the ring comes back with an empty engine: tombstones were removed without asking it.
 //! - A [`StoreError`] is fatal.
 //!
@@ -34,6 +34,7 @@ mod config;
 mod context;
 mod coordinator;
 mod counter;
+mod duplicates;
 mod editor;
 mod entry;
 mod expiry;

@@ -288,7 +288,7 @@ impl Message {
         )
     }
 
-    /// Whether it may be delivered twice. A request to apply an update may not.
+    /// Whether handling it twice is harmless. For a request to apply an update it is not.
     pub fn is_idempotent(&self) -> bool {
         !matches!(self.body, Body::Apply { .. } | Body::ApplyPart { .. })
     }

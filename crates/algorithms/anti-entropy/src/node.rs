@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use protocol::WriteSeq;
 use storage::Engine;
-use types::{NodeId, Now, Time};
+use types::{NodeId, Now, Time, planted};
 
 use crate::config::Config;
 use crate::coordinator::Coordinator;
+use crate::duplicates::RecentUpdates;
 use crate::heavy::HeavyKeys;
 use crate::hints::Hints;
 use crate::joining;
@@ -36,6 +37,7 @@ pub struct Node {
     transfer: Transfer,
     reaper: Reaper,
     witness: Witness,
+    recent_updates: RecentUpdates,
     /// `None` until [`Node::enable_joining`].
     rollback: Option<RollbackCheck>,
     /// When background work starts next.
@@ -87,6 +89,7 @@ impl Node {
         Ok(Node {
             witness: Witness::open(&mut local)?,
             local,
+            recent_updates: RecentUpdates::default(),
             rollback: None,
             coordinator: Coordinator::default(),
             hints: Hints::default(),
@@ -133,10 +136,10 @@ impl Node {
         self.deliver_own_messages()
     }
 
-    /// Takes a message. Those from nodes that are not in the ring are ignored.
+    /// Takes a message. Those from nodes that are not in the ring are ignored, and so is a second copy of an update.
     pub fn handle_message(&mut self, now: Now, from: NodeId, message: Message) -> Result<(), StoreError> {
         self.local.now = now;
-        if self.local.ring.contains(from) && message.body.fits() {
+        if self.local.ring.contains(from) && message.body.fits() && !self.is_duplicate(from, &message) {
             self.receive(from, message)?;
         }
         self.deliver_own_messages()
@@ -247,6 +250,11 @@ impl Node {
             repair_lag: self.repair.lag,
             counters: self.local.counters,
         }
+    }
+
+    fn is_duplicate(&mut self, node: NodeId, message: &Message) -> bool {
+        planted!(AppliesDuplicates in self.local.bugs => return false);
+        !message.is_idempotent() && !self.recent_updates.insert(Sender { node, exchange: message.exchange })
     }
 
     fn deliver_own_messages(&mut self) -> Result<(), StoreError> {

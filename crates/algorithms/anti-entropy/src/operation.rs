@@ -5,7 +5,7 @@
 //!      └── for a read: reply ──▶ read repair
 //! ```
 //!
-//! `Apply` is sent once, to a replica that has just answered, so an update never takes effect twice.
+//! `Apply` is sent once, to a replica that has just answered and that ignores a second copy, so an update never takes effect twice.
 //!
 //! A request for some members or fields exchanges only parts. If the parts cannot decide it, it reads again, and then the whole key.
 

@@ -34,6 +34,8 @@ pub enum Planted {
     ExpiresByOwnClock,
     /// A node that cannot tell whether a deadline has passed takes its writes to come before it.
     WritesWithUncheckedClock,
+    /// A replica applies each copy of an update that the network has duplicated.
+    AppliesDuplicates,
 }
 
 include!("../../planted.rs");

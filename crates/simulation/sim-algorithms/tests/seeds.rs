@@ -76,6 +76,7 @@ const BUGS: &[(Planted, Algorithm, &str, u64)] = &[
     (Planted::Eventual(EventualBug::SweepsAlone), Eventual, "ExpiresOnTime", 289),
     (Planted::Eventual(EventualBug::ExpiresByOwnClock), Eventual, "ExpiresOnTime", 934),
     (Planted::Eventual(EventualBug::WritesWithUncheckedClock), Eventual, "ExpiresOnTime", 313),
+    (Planted::Eventual(EventualBug::AppliesDuplicates), Eventual, "RefusalsChangeNothing", 106),
 ];
 
 #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use storage::{Engine, MemEngine};
 use types::{NodeId, Wire};
 
-use super::cluster::{Cluster, bare_config, bytes, config, put};
+use super::cluster::{Cluster, bare_config, bytes, config, increment, put, string};
 use crate::{Config, Planted, Request, RequestError, Update, Write, last_write};
 
 #[test]
@@ -194,4 +194,22 @@ fn the_logged_writes_rebuild_a_node() {
     assert_eq!(cluster.hosts[&NodeId(1)].node.status(), host.node.status());
     cluster.update(NodeId(1), "c", put("3", None)).unwrap();
     assert_eq!(cluster.hosts[&NodeId(1)].log[0].seq, host.log.last().unwrap().seq.next());
+}
+
+#[test]
+fn an_increment_that_the_network_duplicates_counts_once() {
+    let count = |planted| {
+        let mut cluster = Cluster::planted(4, config(3, 2, 2), planted);
+        let (_, others) = cluster.roles("k");
+        cluster.holds = Some("Apply");
+        let id = cluster.submit(others[0], Request::update(bytes("k"), increment(None, 1)));
+        cluster.holds = None;
+        let held = std::mem::take(&mut cluster.held);
+        cluster.deliver([held.clone(), held].concat());
+        cluster.take_reply(id).unwrap().unwrap();
+        cluster.run(10);
+        cluster.value(others[0], "k")
+    };
+    assert_eq!(count(None), string("1"));
+    assert_eq!(count(Some(Planted::AppliesDuplicates)), string("2"));
 }

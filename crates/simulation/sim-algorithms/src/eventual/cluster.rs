@@ -46,10 +46,11 @@ pub(crate) struct Eventual {
     /// Whether a read must see all acknowledged writes. A wipe or a change of members ends that.
     checks_reads: bool,
     has_clients: bool,
-    /// Numbers requests, and packets that must not arrive twice.
+    /// Numbers requests and packets.
     requests: u64,
     packets: u64,
-    delivered: BTreeSet<u64>,
+    /// The packets with updates that reached a process which has crashed since. No connection outlives a process, so no copy follows.
+    delivered_before_crash: BTreeSet<u64>,
     /// Set if the trace has the replicas' state.
     inspector: Option<Inspector>,
 }
@@ -72,6 +73,8 @@ struct Process {
     /// The last write, while a sync is under way.
     unsynced: Option<WriteSeq>,
     believed_dead: BTreeSet<NodeId>,
+    /// The packets with updates that have reached it.
+    delivered: BTreeSet<u64>,
     pending: Option<Pending>,
     /// Resets that have timed out during the sync under way. The core may hold their messages until it ends.
     held_resets: Vec<Reset>,
@@ -134,7 +137,7 @@ impl System for Eventual {
             inspector: options.trace_state.then(Inspector::default),
             requests: 0,
             packets: 0,
-            delivered: BTreeSet::new(),
+            delivered_before_crash: BTreeSet::new(),
         }
     }
 
@@ -158,6 +161,7 @@ impl System for Eventual {
             timer: None,
             unsynced: None,
             believed_dead: BTreeSet::new(),
+            delivered: BTreeSet::new(),
             pending: None,
             held_resets: Vec::new(),
             scheduled: VecDeque::new(),
@@ -180,6 +184,7 @@ impl System for Eventual {
         host.engine.crash();
         let Some(process) = host.process.take() else { return };
         tally(env, process.core.status().counters);
+        self.delivered_before_crash.extend(&process.delivered);
         process.open_resets().iter().for_each(|reset| self.oracle.on_reset_abandoned(reset.key));
         if let Some(pending) = process.pending {
             env.statistics.unknown += 1;
@@ -215,16 +220,20 @@ impl System for Eventual {
     }
 
     fn deliver(&mut self, env: &mut Env, from: NodeId, to: NodeId, packet: Packet) -> Step {
-        let is_repeated = !packet.message.is_idempotent() && !self.delivered.insert(packet.number);
-        if !is_repeated && packet.is_after_wipe == self.hosts[index(to)].is_wiped {
+        if self.delivered_before_crash.contains(&packet.number)
+            || packet.is_after_wipe != self.hosts[index(to)].is_wiped
+        {
+            return Ok(());
+        }
+        if !packet.message.is_idempotent() && self.process(to).delivered.insert(packet.number) {
             let sender = self.hosts[index(from)].process.as_ref();
             for reset in &packet.resets {
                 if sender.is_none_or(|sender| !sender.open_resets().contains(reset)) {
                     self.oracle.on_late_reset(reset.key);
                 }
             }
-            self.step(env, to, |core, now| core.handle_message(now, from, packet.message));
         }
+        self.step(env, to, |core, now| core.handle_message(now, from, packet.message));
         Ok(())
     }
 
@@ -321,7 +330,7 @@ impl Eventual {
                 Output::Send { to, message } => {
                     self.packets += 1;
                     let is_after_wipe = self.hosts[index(to)].is_wiped;
-                    // Only the message that hands an update to its writer must not be repeated.
+                    // Only the message that hands an update to its writer can make a reset take effect late.
                     let resets =
                         if message.is_idempotent() { Vec::new() } else { self.process(node).open_resets() };
                     env.send(node, to, Packet { message, number: self.packets, is_after_wipe, resets });
