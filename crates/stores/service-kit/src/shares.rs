@@ -9,9 +9,10 @@ use std::convert::Infallible;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use etcd_machine::{Command, EventKind, KeyValue, PutRequest, RangeRequest, RequestOp};
+use etcd_machine::{Command, EventKind, KeyValue, Listing, PutRequest, RequestOp};
 use serving::health::{Condition, Report};
 use serving::prometheus::{Collector, Text};
+use tokio::sync::watch;
 use types::sync::lock;
 
 use crate::error::StoreError;
@@ -72,9 +73,13 @@ enum Owner {
     RouteAndClient,
 }
 
-/// The bytes of live rows, as this member has applied them.
 #[derive(Debug, Default)]
-pub(crate) struct Shares(Mutex<Usage>);
+pub(crate) struct Shares {
+    /// The bytes of live rows, as this member has applied them.
+    usage: Mutex<Usage>,
+    /// Whether `usage` is unknown, because its first count has not ended.
+    is_counting: watch::Sender<bool>,
+}
 
 #[derive(Debug, Default)]
 struct Usage {
@@ -105,7 +110,26 @@ impl Shares {
         }
     }
 
-    pub(crate) fn admit_all(&self, store: &Store, operations: &[RequestOp]) -> Result<(), StoreError> {
+    /// Refuses a command that a share has no room for. Until the rows are counted, one that could be refused waits for up to `timeout`.
+    pub(crate) async fn admit_command(
+        &self,
+        store: &Store,
+        command: &Command,
+        timeout: Duration,
+    ) -> Result<(), StoreError> {
+        let admit = || match command {
+            Command::Put(put) => self.admit_put(store, put),
+            Command::Txn(txn) => self.admit_all(store, &txn.success).and(self.admit_all(store, &txn.failure)),
+            _ => Ok(()),
+        };
+        if *self.is_counting.borrow() && admit().is_err() {
+            let mut is_counting = self.is_counting.subscribe();
+            tokio::time::timeout(timeout, is_counting.wait_for(|is_counting| !is_counting)).await.ok();
+        }
+        admit()
+    }
+
+    fn admit_all(&self, store: &Store, operations: &[RequestOp]) -> Result<(), StoreError> {
         operations.iter().try_for_each(|operation| match operation {
             RequestOp::Put(put) => self.admit_put(store, put),
             RequestOp::Txn(nested) => {
@@ -115,10 +139,17 @@ impl Shares {
         })
     }
 
-    pub(crate) fn admit_put(&self, store: &Store, put: &PutRequest) -> Result<(), StoreError> {
+    fn admit_put(&self, store: &Store, put: &PutRequest) -> Result<(), StoreError> {
         let share = share_of(&put.key).map(|index| &SHARES[index]);
         let Some(share) = share.filter(|share| share.refuses != Refuses::OnRequest) else { return Ok(()) };
-        self.admit(store, &put.key, &put.value).or_else(|refusal| match store.get_local(put.key.clone())? {
+        let admitted = if *self.is_counting.borrow() {
+            Err(StoreError::Unavailable(
+                "this member is still counting the rows of keyspace system".to_owned(),
+            ))
+        } else {
+            self.admit(store, &put.key, &put.value)
+        };
+        admitted.or_else(|refusal| match store.get_local(put.key.clone())? {
             Some(old) if share.refuses == Refuses::NewRows || put.value.len() <= old.value.len() => Ok(()),
             _ => Err(refusal),
         })
@@ -126,9 +157,12 @@ impl Shares {
 
     async fn follow(&self, system: &Store) -> Result<Infallible, StoreError> {
         system.caught_up().await?;
-        let (store, revision) = (system.clone(), system.revision());
-        let counted = serving::spawn_blocking(move || Usage::count(&store, revision)).await;
+        // One listing keeps its state, so it outlasts the compaction of each second in a crowded keyspace.
+        let rows = system.reader().list(ops::prefix_range(""))?;
+        let revision = rows.revision();
+        let counted = serving::spawn_blocking(move || Usage::count(rows)).await;
         *self.usage() = counted.map_err(|_| StoreError::Unknown)??;
+        self.is_counting.send_replace(false);
         let mut watch = system.watch("", revision + 1);
         loop {
             let changes = watch.next().await?;
@@ -146,19 +180,19 @@ impl Shares {
     }
 
     fn usage(&self) -> MutexGuard<'_, Usage> {
-        lock(&self.0)
+        lock(&self.usage)
     }
 }
 
 impl Usage {
-    fn count(system: &Store, revision: etcd_machine::Revision) -> Result<Usage, StoreError> {
+    fn count(mut rows: Listing) -> Result<Usage, StoreError> {
         let mut usage = Usage::default();
-        let mut rest = RangeRequest { revision, ..ops::prefix_range("") };
         loop {
-            let page = system.page_local(rest.clone(), PAGE_BYTES)?;
-            page.iter().for_each(|row| usage.add(row, 1));
-            let Some(last) = page.last() else { return Ok(usage) };
-            rest.key = [&last.key[..], b"\0"].concat().into();
+            let page = rows.page(PAGE_BYTES)?;
+            page.part.kvs.iter().for_each(|row| usage.add(row, 1));
+            if page.is_last {
+                return Ok(usage);
+            }
         }
     }
 
@@ -217,6 +251,7 @@ impl Share {
 impl SystemShares {
     /// Keeps the count of each share for as long as the member runs.
     pub fn start(host: &Host) -> SystemShares {
+        host.shares().is_counting.send_replace(true);
         host.spawn(serving::supervise("shares of system", host.clone(), keep_counting));
         SystemShares(host.clone())
     }

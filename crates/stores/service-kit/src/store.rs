@@ -231,16 +231,13 @@ impl Store {
             etcd_machine::validate(&command, TXN_OPS_MAX)?;
             self.caught_up().await?;
             self.check_users().await?;
-            match (&self.shares, &command) {
-                (Some(shares), Command::Put(put)) => shares.admit_put(self, put)?,
-                (Some(shares), Command::Txn(txn)) => {
-                    shares.admit_all(self, &txn.success).and(shares.admit_all(self, &txn.failure))?
-                }
-                (None, _) if self.is_full() && etcd_machine::takes_space(&command) => {
+            match &self.shares {
+                Some(shares) => shares.admit_command(self, &command, self.limits.timeout).await?,
+                None if self.is_full() && etcd_machine::takes_space(&command) => {
                     return Err(KvError::NoSpace.into());
                 }
-                (None, _) if etcd_machine::takes_space(&command) => budget::disk::admit_essential()?,
-                _ => {}
+                None if etcd_machine::takes_space(&command) => budget::disk::admit_essential()?,
+                None => {}
             }
             if let Some(prefix) = self.handle.full_prefix(&command)? {
                 return Err(StoreError::PrefixFull(String::from_utf8_lossy(&prefix).into_owned()));

@@ -32,12 +32,17 @@ fn sagas_that_fill_their_share_can_be_stopped_and_leave_room_for_the_registry() 
     let server = start();
     let payload = "x".repeat(100_000);
     let mut gids = (0..).map(|number: u32| number.to_string());
+    let mut accepted = 0;
     wait_for("a full share", || {
-        while submit(&server, &gids.next().unwrap(), &payload) == "200" {}
+        while submit(&server, &gids.next().unwrap(), &payload) == "200" {
+            accepted += 1;
+        }
         text(&run(&server.with_endpoint(&["doctor", "--json"])).stdout)
             .contains("for sagas is full")
             .then_some(())
     });
+    // The share holds 14, and the quota 21. The first come before the member has counted the new keyspace's rows.
+    assert!(accepted <= 18, "{accepted}");
     assert_eq!(submit(&server, "more", ""), "507");
     server.client(&["saga", "stop", "0"]);
     wait_for("a registration", || (register(&server) == "200").then_some(()));
