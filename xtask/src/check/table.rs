@@ -106,6 +106,12 @@ fn simulations() -> Vec<Vec<Row>> { vec![
         full("marks/hangs", MIN).runs("$sim-cluster --seed 1 --plain --with knobs --with buggify --members 3 --service subscribers --service hung-holders"),
         full("marks/twin", MIN).runs("$sim-cluster --seed 6 --plain --members 3 --forks --service sagas"),
         full("marks/applications", MIN).runs("$sim-cluster --seeds 2 --plain --members 3 --service etcd-clients --service jobs --service transactions --service memcached-tickets --service zookeeper-tickets --service redis-fallback"),
+        full("marks/nodes", MIN).runs("$sim-cluster --seeds 2 --plain --members 3 --service consul-nodes --service node-names --service consul-api --service agent-api"),
+        full("marks/stops", MIN).runs("$sim-cluster --seeds 2 --plain --members 3 --service lock-races"),
+        full("marks/subscribers", MIN).runs("$sim-cluster --seeds 2 --plain --members 3 --service subscribers"),
+        full("marks/databases", MIN).runs("$sim-cluster --seeds 4 --members 3 --service sql --service hung-transactions"),
+        full("marks/commits", MIN).runs("$sim-cluster --seeds 4 --members 3 --service overlapping-readers --service transactions --service short-steps"),
+        full("marks/scripts", MIN).runs("$sim-cluster --seeds 2 --members 3 --with knobs --with buggify --service scripts --service placed-redis"),
         full("cluster/fresh-seeds", 15 * MIN).runs("$sim-cluster --minutes 15"),
     ]),
     guarding("sim-cluster sim-env sim-hooks workloads", [

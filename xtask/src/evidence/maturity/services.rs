@@ -12,6 +12,12 @@ pub const DIRECTED_RUNS: &[&str] = &[
     "marks/hangs",
     "marks/twin",
     "marks/applications",
+    "marks/nodes",
+    "marks/stops",
+    "marks/subscribers",
+    "marks/databases",
+    "marks/commits",
+    "marks/scripts",
 ];
 
 /// `cargo xtask check speed/overload` shows it.
