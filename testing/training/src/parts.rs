@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::process::Command;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::ensure;
 use cluster::Cluster;
@@ -22,6 +23,9 @@ use crate::tunnels::Tunnels;
 
 /// Instrumented members are slow, and the machine may be busy.
 const FLAGS: [&str; 2] = ["--allow-outbound=127.0.0.1", "--election-timeout=2000"];
+
+/// A leader keeps the log for a member until that has been silent for 5 s.
+const SILENCE: Duration = Duration::from_secs(6);
 
 const PORTS: [&str; 7] = ["redis", "cart", "volatile", "sharded", "memcached", "zookeeper", "gateway"];
 
@@ -97,6 +101,8 @@ pub fn replicated(althing: &Althing, traffic: Traffic) -> anyhow::Result<()> {
             node.flags.extend(["--snapshot-count=100", "--snapshot-catchup-entries=10"].map(String::from));
         }
         cluster.restart(&[0, 1])?;
+        eventually(|| cluster.althing(0).run("bench put --clients 1 --total 1"))?;
+        std::thread::sleep(SILENCE);
         traffic.run("Redis with a member down", &cluster.addresses("redis")[..2], redis::strings)?;
         eventually(|| cluster.althing(0).run("bench put --clients 1 --total 500"))?;
         cluster.restart(&[2])?;
