@@ -46,6 +46,21 @@ fn a_member_that_thaws_returns_with_its_refutation_metadata() {
 }
 
 #[test]
+fn metadata_from_before_a_restart_is_refuted_as_soon_as_a_third_member_hears_of_it() {
+    let mut group = Group::of(3);
+    group.nodes[2].set_metadata("new".into()).unwrap();
+    group.run(5);
+    let current = group.nodes[2].me().clone();
+    let stale = Member { metadata: "old".into(), ..current.clone() };
+    let from = Peer::from(group.nodes[1].me());
+    let packet = Packet { from, message: Message::ExchangeReply, updates: vec![stale.into()] };
+    group.nodes[0].handle_packet(group.now, packet);
+    group.run(2);
+    let refuted = Member { incarnation: current.incarnation + 1, ..current };
+    assert_eq!(group.nodes[1].other("n2"), Some(&refuted));
+}
+
+#[test]
 fn a_name_moves_to_another_address_only_after_its_holder_has_died() {
     let mut group = Group::of(3);
     group.add("n2", 9, Bytes::new());

@@ -4,7 +4,7 @@ use types::{Time, planted};
 
 use super::{Output, Swim};
 use crate::member::{Member, State};
-use crate::packet::{Message, Update};
+use crate::packet::{Message, Packet, Update};
 use crate::suspicion::Suspicion;
 
 impl Swim {
@@ -43,7 +43,19 @@ impl Swim {
         if claim.rank() > known.rank() {
             self.accept(now, update, true);
         } else if claim.rank() == known.rank() {
+            if known.state == State::Alive && claim.metadata != known.metadata {
+                self.report_conflict([known.clone(), claim.clone()]);
+            }
             self.confirm(update);
+        }
+    }
+
+    /// A restarted member can reach an incarnation of its earlier process again. Only it knows which claim is stale, and can refute it.
+    fn report_conflict(&mut self, claims: [Member; 2]) {
+        for claim in claims {
+            let to = claim.address;
+            let packet = Packet { updates: vec![claim.into()], ..self.packet(Message::Gossip) };
+            self.outputs.push_back(Output::Send { to, packet });
         }
     }
 
