@@ -164,7 +164,8 @@ impl System for Queues {
         if let Some(end) =
             env.nodes().map(|node| env.machine(node).paused_until).max().filter(|end| *end > Time(0))
         {
-            self.recovered_at = end + RECOVERY_TIME;
+            // A crash ends a pause, but the writes that the paused member has held up have still waited.
+            self.recovered_at = self.recovered_at.max(end + RECOVERY_TIME);
         }
         let mut member = self.members[index(node)].take().expect("only a running member has timers");
         // Healing forgets a pause that has not ended. If all others were down until then, only the missed ticks show it.
