@@ -9,6 +9,9 @@ pub const PACKET_BYTES_MAX: usize = 0xfffff;
 
 const NULL: i32 = -1;
 
+/// More than the `Stat` that follows a node's data in a reply.
+const TRAILER_BYTES: usize = 128;
+
 /// Why bytes are not a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
@@ -156,6 +159,8 @@ impl Encode for Vec<u8> {
 
     fn buffer(&mut self, value: Option<&[u8]>) {
         self.int(value.map_or(NULL, |bytes| bytes.len() as i32));
+        // Without room for what follows a large value, the buffer would double, and the reply would count twice against the member's memory.
+        self.reserve(value.map_or(0, <[u8]>::len) + TRAILER_BYTES);
         self.extend_from_slice(value.unwrap_or_default());
     }
 
@@ -185,4 +190,17 @@ impl Encode for Vec<u8> {
 
 fn overwrite_int(out: &mut [u8], position: usize, value: i32) {
     out[position..][..size_of::<i32>()].copy_from_slice(&value.to_be_bytes());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stat_after_a_large_value_does_not_double_the_reply() {
+        let (value, mut reply) = (vec![0; 1 << 20], Vec::new());
+        reply.buffer(Some(&value));
+        reply.extend_from_slice(&[0; 68]);
+        assert!(reply.capacity() < value.len() + 1024, "{}", reply.capacity());
+    }
 }
