@@ -22,6 +22,8 @@ use crate::store::Store;
 
 /// What the engine stores for a row besides its key and value.
 const ROW_OVERHEAD_BYTES: i64 = 64;
+/// The memory that the service catalog takes for each stored byte. It was 2.4 with two million checks, at the member that runs them.
+const CATALOG_MEMORY_FACTOR: i64 = 3;
 const PAGE_BYTES: usize = 1 << 20;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -101,6 +103,9 @@ impl Shares {
             budget::memory::admit_write(SYSTEM)?
         } else {
             budget::disk::admit_essential().and_then(|()| budget::disk::admit_elsewhere(SYSTEM))?
+        }
+        if SHARES[index].prefix == CATALOG && self.usage().has_catalog_had_its_part() {
+            budget::memory::admit_write(SYSTEM)?;
         }
         let owner = SHARES[index].owner_of(value);
         match self.usage().refusal(index, owner, store.quota_bytes()) {
@@ -209,6 +214,15 @@ impl Usage {
         }
     }
 
+    fn bytes_below(&self, prefix: &str) -> i64 {
+        share_of(prefix.as_bytes()).map_or(0, |index| self.by_share[index])
+    }
+
+    /// The catalog and Consul's keys have one allowance of memory. Keys that have filled it must not stop all registrations.
+    fn has_catalog_had_its_part(&self) -> bool {
+        8 * self.bytes_below(CATALOG) > self.bytes_below(CONSUL_KEYS)
+    }
+
     fn refusal(&self, index: usize, owner: Option<String>, quota_bytes: u64) -> Option<String> {
         let Share { name, percent_of_free, .. } = SHARES[index];
         let free = i64::try_from(quota_bytes).ok().filter(|quota| *quota > 0)? - self.total;
@@ -258,6 +272,10 @@ impl SystemShares {
 }
 
 async fn keep_counting(member: Host) {
+    let measured = member.clone();
+    let size =
+        move || (CATALOG_MEMORY_FACTOR * measured.shares().usage().bytes_below(CATALOG)).unsigned_abs();
+    let _account = budget::memory::Account::open(SYSTEM, 0, size);
     loop {
         let Err(error) = member.shares().follow(&member.wait_for_system().await).await;
         tracing::debug!("counting the rows of keyspace system again: {error}");
@@ -350,6 +368,15 @@ mod tests {
         let mut usage = Usage::default();
         assert!(SHARES.iter().rev().all(|share| fill(&mut usage, share.prefix, "") > 100));
         assert!(usage.total < 10_000_000);
+    }
+
+    #[test]
+    fn the_catalog_keeps_a_part_of_the_memory_that_consul_keys_have_filled() {
+        let mut usage = Usage::default();
+        fill(&mut usage, CONSUL_KEYS, "");
+        assert!(!usage.has_catalog_had_its_part());
+        fill(&mut usage, CATALOG, "");
+        assert!(usage.has_catalog_had_its_part());
     }
 
     #[test]

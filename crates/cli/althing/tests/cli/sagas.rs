@@ -1,4 +1,4 @@
-//! `althing saga`, calls to registered services, and the sagas' share of `system`.
+//! `althing saga`, calls to registered services, and the room that sagas and the registry have in `system`.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -46,6 +46,22 @@ fn sagas_that_fill_their_share_can_be_stopped_and_leave_room_for_the_registry() 
     assert_eq!(submit(&server, "more", ""), "507");
     server.client(&["saga", "stop", "0"]);
     wait_for("a registration", || (register(&server) == "200").then_some(()));
+}
+
+#[test]
+fn a_catalog_that_fills_its_memory_refuses_new_instances_and_keeps_its_checks() {
+    let server = Server::start_with(&["--memory-limit=384MiB"]);
+    let checks = vec![json!({ "TTL": "1h", "Notes": "x".repeat(1000) }); 64];
+    let register = |id: u32| {
+        let instance = json!({ "ID": id.to_string(), "Name": "web", "Checks": checks });
+        status(&server, "PUT /v1/agent/service/register", &instance)
+    };
+    wait_for("a first registration", || (register(0) == "200").then_some(()));
+    // About 500 fit.
+    let refused = (1..2_000).find(|id| register(*id) == "507");
+    assert!(refused > Some(100), "{refused:?}");
+    assert_eq!(status(&server, "PUT /v1/agent/check/pass/service:0:1", &Value::Null), "200");
+    assert_eq!(status(&server, "PUT /v1/agent/service/deregister/0", &Value::Null), "200");
 }
 
 fn start() -> Server {
