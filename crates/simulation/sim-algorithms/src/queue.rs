@@ -165,7 +165,7 @@ impl System for Queues {
             env.nodes().map(|node| env.machine(node).paused_until).max().filter(|end| *end > Time(0))
         {
             // A crash ends a pause, but the writes that the paused member has held up have still waited.
-            self.recovered_at = self.recovered_at.max(end + RECOVERY_TIME);
+            self.recovered_at = self.recovered_at.max(end.min(now) + RECOVERY_TIME);
         }
         let mut member = self.members[index(node)].take().expect("only a running member has timers");
         // Healing forgets a pause that has not ended. If all others were down until then, only the missed ticks show it.

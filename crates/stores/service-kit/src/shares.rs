@@ -104,7 +104,7 @@ impl Shares {
         } else {
             budget::disk::admit_essential().and_then(|()| budget::disk::admit_elsewhere(SYSTEM))?
         }
-        if SHARES[index].prefix == CATALOG && self.usage().has_catalog_had_its_part() {
+        if SHARES[index].prefix == CATALOG && self.usage().has_catalog_used_its_reserve() {
             budget::memory::admit_write(SYSTEM)?;
         }
         let owner = SHARES[index].owner_of(value);
@@ -218,8 +218,8 @@ impl Usage {
         share_of(prefix.as_bytes()).map_or(0, |index| self.by_share[index])
     }
 
-    /// The catalog and Consul's keys have one allowance of memory. Keys that have filled it must not stop all registrations.
-    fn has_catalog_had_its_part(&self) -> bool {
+    /// The catalog and Consul's keys share one allowance of memory. If keys have filled it, the catalog may still grow to an eighth of their size.
+    fn has_catalog_used_its_reserve(&self) -> bool {
         8 * self.bytes_below(CATALOG) > self.bytes_below(CONSUL_KEYS)
     }
 
@@ -374,9 +374,9 @@ mod tests {
     fn the_catalog_keeps_a_part_of_the_memory_that_consul_keys_have_filled() {
         let mut usage = Usage::default();
         fill(&mut usage, CONSUL_KEYS, "");
-        assert!(!usage.has_catalog_had_its_part());
+        assert!(!usage.has_catalog_used_its_reserve());
         fill(&mut usage, CATALOG, "");
-        assert!(usage.has_catalog_had_its_part());
+        assert!(usage.has_catalog_used_its_reserve());
     }
 
     #[test]

@@ -198,7 +198,8 @@ mod tests {
 
     #[test]
     fn the_stat_after_a_large_value_does_not_double_the_reply() {
-        let (value, mut reply) = (vec![0; 1 << 20], Vec::new());
+        let value = vec![0; 1 << 20];
+        let mut reply = Vec::new();
         reply.buffer(Some(&value));
         reply.extend_from_slice(&[0; 68]);
         assert!(reply.capacity() < value.len() + 1024, "{}", reply.capacity());
