@@ -16,6 +16,7 @@
 //!   LeftIsNotBegun   a write whose client has left is never admitted
 //!   LogStaysShort    while an entry is late, only a few writes are admitted for each pass through the unapplied entries
 //!   HeldUpGoesFirst  the plain writes that a script has held up are admitted before the next script
+//!   OvertakersLeaveRoom  however many commands overtake the queue, a few waiting writes may be in flight
 //!
 //! Not here: clocks, the log, and what a write is (`node`).
 

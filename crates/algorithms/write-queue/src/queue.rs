@@ -8,7 +8,7 @@ use crate::flows::{End, Flow, Flows, Waiting};
 use crate::order::Order;
 use crate::planted::Bugs;
 use crate::turns::Hold;
-use crate::windows::{ByteWindow, LARGE_BYTES, RequestWindow};
+use crate::windows::{ByteWindow, LARGE_BYTES, REQUESTS_MIN, RequestWindow};
 
 /// How often all waiting writes are looked at.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(50);
@@ -52,10 +52,12 @@ pub struct Log {
     pub large_bytes_max: u64,
 }
 
-/// Counts a large write or a script as in flight, until it is [returned](WriteQueue::handle_answered).
+/// Counts a write that has waited, or a large one, as in flight, until it is [returned](WriteQueue::handle_answered).
 #[derive(Debug)]
 #[must_use]
 pub struct Pass {
+    /// 0 unless the write has waited.
+    requests: usize,
     /// 0 unless the write is large.
     bytes: u64,
     may_hold: bool,
@@ -67,7 +69,7 @@ pub struct Pass {
 #[derive(Debug)]
 pub enum Verdict<W> {
     /// It must enter the log now.
-    Admitted(W, Option<Pass>),
+    Admitted(W, Pass),
     /// Its client has left, or its deadline has passed. It has had no effect.
     Dropped(W),
 }
@@ -80,6 +82,8 @@ pub struct WriteQueue<W> {
     order: Order,
     /// `None` until an entry is late.
     requests: Option<RequestWindow>,
+    /// How many of the requests in flight have waited here.
+    admitted: usize,
     bytes: ByteWindow,
     /// How many scripts may be in flight. Any of them may take the hold and turn the others away, so it starts from one after a hold.
     scripts_max: usize,
@@ -102,6 +106,7 @@ impl<W: Client> WriteQueue<W> {
             flows: Flows::new(),
             order: Order::default(),
             requests: None,
+            admitted: 0,
             bytes: ByteWindow::new(),
             scripts_max: usize::MAX,
             scripts_in_flight: 0,
@@ -136,7 +141,9 @@ impl<W: Client> WriteQueue<W> {
 
     /// Counts a write that enters the log without waiting.
     pub fn pass(&mut self, now: Time, bytes: u64) -> Option<Pass> {
-        self.issue(Pass { bytes: self.weight(bytes), may_hold: false, is_probe: false, admitted_at: now })
+        let bytes = self.weight(bytes);
+        let pass = Pass { requests: 0, bytes, may_hold: false, is_probe: false, admitted_at: now };
+        (bytes > 0).then(|| self.issue(pass))
     }
 
     /// Adds a write, and engages the queue.
@@ -160,6 +167,7 @@ impl<W: Client> WriteQueue<W> {
 
     /// The write of `pass` has been answered, or given up.
     pub fn handle_answered(&mut self, now: Time, pass: Pass) {
+        self.admitted -= pass.requests;
         if pass.bytes > 0 {
             self.bytes.remove(pass.bytes, pass.admitted_at);
             self.bytes.resize(now, pass.bytes, now.since(pass.admitted_at), pass.is_probe, self.lag_max);
@@ -191,7 +199,7 @@ impl<W: Client> WriteQueue<W> {
             }
         } else {
             let mut in_flight = log.in_flight;
-            while in_flight < limit
+            while self.has_room(in_flight, limit)
                 && let Some((position, end)) = self.next(now, log)
             {
                 let (verdict, requests) = self.take(now, position, end);
@@ -243,6 +251,12 @@ impl<W: Client> WriteQueue<W> {
         if bytes >= LARGE_BYTES { bytes } else { 0 }
     }
 
+    /// Commands that overtake the queue can fill the window for ever, as when each client that leaves causes one. So they never
+    /// take its last few places (OvertakersLeaveRoom).
+    fn has_room(&self, in_flight: usize, limit: usize) -> bool {
+        in_flight < limit || self.admitted < limit.min(REQUESTS_MIN)
+    }
+
     /// The first flow whose next write has room. A flow that is passed over keeps its turn.
     fn next(&mut self, now: Time, log: &Log) -> Option<(usize, End)> {
         let is_held_up =
@@ -288,16 +302,18 @@ impl<W: Client> WriteQueue<W> {
             window.add(now, requests);
         }
         let is_probe = self.bytes.is_probing(now) && self.bytes.has_room(now, bytes);
-        let pass = self.issue(Pass { bytes: self.weight(bytes), may_hold, is_probe, admitted_at: now });
+        let pass =
+            self.issue(Pass { requests, bytes: self.weight(bytes), may_hold, is_probe, admitted_at: now });
         (Verdict::Admitted(waiting.write, pass), requests)
     }
 
-    fn issue(&mut self, pass: Pass) -> Option<Pass> {
+    fn issue(&mut self, pass: Pass) -> Pass {
+        self.admitted += pass.requests;
         if pass.bytes > 0 {
             self.bytes.add(pass.admitted_at, pass.bytes);
         }
         self.scripts_in_flight += usize::from(pass.may_hold);
-        (pass.bytes > 0 || pass.may_hold).then_some(pass)
+        pass
     }
 
     fn sweep(&mut self, now: Time) -> Vec<Verdict<W>> {

@@ -59,9 +59,23 @@ fn a_stall_drops_only_the_writes_of_clients_that_have_left() {
     let mut queue = WriteQueue::new(LAG_MAX);
     (0..200).for_each(|number| push(&mut queue, &clock, if number < 10 { 1_200 } else { FOR_EVER }, |_| {}));
     clock.set(5_000);
-    let stalled = Log { unapplied_since: Some(at(0)), ..log(REQUESTS_MIN) };
-    assert_eq!(count(&queue.poll(at(5_000), &stalled)), (0, 10));
-    assert_eq!(queue.len(), 190);
+    let stalled = Log { unapplied_since: Some(at(0)), ..log(0) };
+    assert_eq!(count(&queue.poll(at(5_000), &stalled)), (REQUESTS_MIN, 10));
+    assert_eq!(queue.len(), 190 - REQUESTS_MIN);
+}
+
+#[test]
+fn commands_that_overtake_the_queue_leave_room_for_a_few_writes() {
+    let clock = Cell::new(1_000);
+    let mut queue = WriteQueue::new(LAG_MAX);
+    (0..100).for_each(|_| push(&mut queue, &clock, FOR_EVER, |_| {}));
+    let mut admitted = queue.poll(at(1_000), &Log { unapplied_since: Some(at(0)), ..log(50) });
+    assert_eq!(count(&admitted), (REQUESTS_MIN, 0));
+    assert!(queue.poll(at(1_001), &log(500)).is_empty());
+
+    let Some(Verdict::Admitted(_, pass)) = admitted.pop() else { unreachable!() };
+    queue.handle_answered(at(1_002), pass);
+    assert_eq!(count(&queue.poll(at(1_002), &log(500))), (1, 0));
 }
 
 #[test]
@@ -91,13 +105,16 @@ fn a_renewal_gets_the_next_window_amid_a_flood_of_any_number_of_kinds() {
 
 #[test]
 fn after_a_hold_the_plain_writes_go_first_and_then_one_script() {
+    const SCRIPT: u64 = FOR_EVER - 1;
     let clock = Cell::new(1_000);
     let mut queue = WriteQueue::new(LAG_MAX);
-    (0..3).for_each(|_| push(&mut queue, &clock, FOR_EVER, |arrival| arrival.may_hold = true));
+    (0..3).for_each(|_| push(&mut queue, &clock, SCRIPT, |arrival| arrival.may_hold = true));
     (0..5).for_each(|_| push(&mut queue, &clock, FOR_EVER, |_| {}));
     let mut scripts = |hold| {
         let verdicts = queue.poll(at(1_000), &Log { hold, ..log(0) });
-        Vec::from_iter(verdicts.iter().map(|it| matches!(it, Verdict::Admitted(_, Some(_)))))
+        Vec::from_iter(
+            verdicts.iter().map(|it| matches!(it, Verdict::Admitted(it, _) if it.leaves_ms == SCRIPT)),
+        )
     };
     let taken = Hold::Taken { id: 7, needs_claim: true };
     assert_eq!(scripts(taken), [false], "one plain write claims the turn");
@@ -132,9 +149,7 @@ fn a_renewal_gets_a_turn_although_its_member_and_another_repeat_long_scripts() {
         }
         let taken = Log { hold: Hold::Taken { id: 7, needs_claim: true }, ..log(0) };
         let mut claims = queue.poll(at(1_010), &taken);
-        let Some(Verdict::Admitted(claim, Some(pass))) = claims.pop() else {
-            panic!("no script claims the turn")
-        };
+        let Some(Verdict::Admitted(claim, pass)) = claims.pop() else { panic!("no script claims the turn") };
         clock.set(1_020);
         if !long_returns_first {
             send(&mut queue, LONG, 1_020);
@@ -150,15 +165,19 @@ fn a_renewal_gets_a_turn_although_its_member_and_another_repeat_long_scripts() {
 
 #[test]
 fn large_writes_wait_for_memory_while_small_ones_pass_and_a_huge_one_goes_alone() {
+    const SMALL: u64 = FOR_EVER - 1;
     let clock = Cell::new(1_000);
     let mut queue = WriteQueue::new(LAG_MAX);
     let short = Log { large_bytes_max: 0, ..log(0) };
     assert!(queue.must_wait(at(1_000), BYTES_MIN, &short) && !queue.must_wait(at(1_000), 100, &short));
     (0..2).for_each(|_| push(&mut queue, &clock, FOR_EVER, |arrival| arrival.bytes = 50 * BYTES_MIN));
-    push(&mut queue, &clock, FOR_EVER, |_| {});
-    assert!(matches!(queue.poll(at(1_000), &short)[..], [Verdict::Admitted(_, None)]));
+    push(&mut queue, &clock, SMALL, |_| {});
+    assert!(matches!(
+        queue.poll(at(1_000), &short)[..],
+        [Verdict::Admitted(Write { leaves_ms: SMALL, .. }, _)]
+    ));
     let enough = Log { large_bytes_max: BYTES_MIN, ..log(0) };
-    assert!(matches!(queue.poll(at(1_000), &enough)[..], [Verdict::Admitted(_, Some(_))]));
+    assert!(matches!(queue.poll(at(1_000), &enough)[..], [Verdict::Admitted(..)]));
 }
 
 struct Write<'a> {
@@ -216,29 +235,27 @@ impl Shard {
             let oldest =
                 entries.front().map(|(committed, ..)| *committed).filter(|committed| *committed <= ms);
             let mut state = Log { unapplied_since: oldest.map(at), ..log(entries.len()) };
-            let mut verdicts = Vec::new();
+            let mut admitted = Vec::new();
             for patience_ms in if ms < LOAD_MS { arrivals(ms, answered) } else { Vec::new() } {
                 let leaves_ms = ms.saturating_add(patience_ms);
                 if queue.must_wait(at(ms), self.bytes, &state) {
                     push(&mut queue, &clock, leaves_ms, |arrival| arrival.bytes = self.bytes);
                 } else {
                     let write = Write { clock: &clock, sent_ms: ms, leaves_ms };
-                    verdicts.push(Verdict::Admitted(write, queue.pass(at(ms), self.bytes)));
+                    admitted.push((write, queue.pass(at(ms), self.bytes)));
                     state.in_flight += 1;
                 }
             }
-            if queue.is_engaged() {
-                verdicts.extend(queue.poll(at(ms), &state));
-            }
-            for verdict in verdicts {
+            for verdict in if queue.is_engaged() { queue.poll(at(ms), &state) } else { Vec::new() } {
                 match verdict {
-                    Verdict::Admitted(write, pass) => {
-                        assert!(!write.has_left(), "LeftIsNotBegun");
-                        sent_ms = ms.max(sent_ms) + self.send_ms;
-                        entries.push_back((sent_ms + self.sync_ms, write, pass));
-                    }
+                    Verdict::Admitted(write, pass) => admitted.push((write, Some(pass))),
                     Verdict::Dropped(write) => assert!(write.has_left(), "PatientIsServed"),
                 }
+            }
+            for (write, pass) in admitted {
+                assert!(!write.has_left(), "LeftIsNotBegun");
+                sent_ms = ms.max(sent_ms) + self.send_ms;
+                entries.push_back((sent_ms + self.sync_ms, write, pass));
             }
         }
         assert!(!queue.is_engaged() && entries.is_empty(), "{run:?}");

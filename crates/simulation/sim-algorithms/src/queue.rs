@@ -183,7 +183,7 @@ impl System for Queues {
             let log = member.log(now, &self.log);
             for verdict in member.queue.poll(now, &log) {
                 match verdict {
-                    Verdict::Admitted(write, pass) => self.propose(now, &mut member, write, pass),
+                    Verdict::Admitted(write, pass) => self.propose(now, &mut member, write, Some(pass)),
                     Verdict::Dropped(write) if write.has_left() => note(env, node, "dropped"),
                     Verdict::Dropped(_) => {
                         self.violate(PATIENT_IS_SERVED, "a waiting client was refused".to_owned())

@@ -65,7 +65,7 @@ pub const SERVICES: &[Service] = &[
         clients: &["redis-py", "ioredis", "ioredis, with settings", "node-redis", "RQ", "redis-py, a renewed lock", "`CLIENT REPLY OFF`"],
         limits: &["limits/redis"],
         browser_tests: &[],
-        known_faults: &[LARGE_VALUES, "While long scripts overload a shard, a lock that is renewed with a script can wait for seconds, and expire."],
+        known_faults: &[LARGE_VALUES, "While scripts overload a shard, a member that runs them more slowly than the others falls behind, and its clients can wait for seconds."],
     },
     Service {
         name: "memcached",

@@ -114,7 +114,7 @@ impl<P: Driven> CoreThread<P> {
                     reached!("a write is admitted from the queue");
                     write.deadline =
                         write.deadline + paused_at.map_or(Duration::ZERO, |at| now.mono.since(at));
-                    self.admit_with(now, write, pass);
+                    self.admit_with(now, write, Some(pass));
                 }
                 Verdict::Dropped(Queued { write, .. }) => {
                     self.shared.metrics.proposals_failed.add(write.reply.requests() as u64);
