@@ -228,7 +228,7 @@ impl ServerContext {
             trace_spans::note_queued(permit.waited);
             // The clients of a port with `auth=none` write as the server.
             let relayed = (matches!(call.caller, etcd_machine::Caller::Server) && call.peer.is_some())
-                .then(|| Box::new(self.handle.for_client()));
+                .then(|| Box::new(self.handle.for_client(node::Withdrawal::default())));
             let store = relayed.as_deref().unwrap_or(&self.handle);
             store.propose(proposal(command), timeout.saturating_sub(permit.waited)).await
         };

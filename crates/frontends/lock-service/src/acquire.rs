@@ -29,6 +29,8 @@ type Reply = oneshot::Sender<Result<Standing, LockError>>;
 /// One attempt of one acquire.
 struct Attempt {
     context: Context,
+    /// Under overload, the join is dropped from the write queue if its client leaves.
+    join_store: Store,
     request: Acquire,
     request_id: String,
     lease: LeaseId,
@@ -58,8 +60,10 @@ pub(crate) async fn acquire(
         user: user.map(str::to_owned),
         at_ms: cluster_time::since_epoch().as_millis() as u64,
     });
+    let (join_store, _withdraws_join) = context.table.store.withdrawable();
     let attempt = Attempt {
         context,
+        join_store,
         request,
         request_id,
         lease,
@@ -166,7 +170,7 @@ impl Attempt {
             lease: self.lease,
             origin: self.origin.as_ref(),
         };
-        let Attempt { hold, is_retry, .. } = self;
+        let Attempt { join_store, hold, is_retry, .. } = self;
         let mut may_be_stale = true;
         let plan = |_: &Store| {
             *hold = None;
@@ -184,7 +188,7 @@ impl Attempt {
                 None => Ok(()),
             }
         };
-        let (written, renewed) = tokio::join!(table.store.step(key, plan), renew_session);
+        let (written, renewed) = tokio::join!(join_store.step(key, plan), renew_session);
         let (revision, Some(joined)) = written? else { return Ok(None) };
         let id = EntryId { lease: self.lease, fence: joined.earlier_fence.unwrap_or(revision) };
         if reply.is_closed() {

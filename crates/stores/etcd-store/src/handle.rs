@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use etcd_machine::LeaseId;
-use node::{MachineHandle, MemberInfo, ProposeError, ReadError};
+use node::{MachineHandle, MemberInfo, Merged, ProposeError, ReadError, Withdrawal};
 use sim_hooks::{planted, reached};
 use types::{Slot, Wire};
 
@@ -27,7 +27,8 @@ use crate::shared::Shared;
 pub struct Handle {
     pub(crate) machine: MachineHandle<Machine>,
     pub(crate) shared: Arc<Shared>,
-    pub(crate) is_for_client: bool,
+    /// Set if the server writes for a client.
+    pub(crate) client: Option<Withdrawal>,
 }
 
 /// Where a node stands, for `Status`, metrics and health checks.
@@ -70,9 +71,10 @@ impl Handle {
     }
 
     /// The same store, for writes that the server makes for a client. Under overload they wait in the queue like the client's own.
+    /// After the `withdrawal`, those that are not in the log yet fail without an effect.
     #[must_use]
-    pub fn for_client(&self) -> Handle {
-        Handle { is_for_client: true, ..self.clone() }
+    pub fn for_client(&self, withdrawal: Withdrawal) -> Handle {
+        Handle { client: Some(withdrawal), ..self.clone() }
     }
 
     async fn propose_once(
@@ -80,10 +82,10 @@ impl Handle {
         proposal: &etcd_machine::Proposal,
         timeout: Duration,
     ) -> Result<Applied, ProposeError> {
-        let (slot, etcd_machine::Reply { result, revision }) = self
-            .machine
-            .propose_for(proposal, self.is_for_client.then(node::Merged::single), timeout)
-            .await?;
+        let client =
+            self.client.clone().map(|withdrawal| Merged { requests: 1, withdrawal, held_up_for: None });
+        let (slot, etcd_machine::Reply { result, revision }) =
+            self.machine.propose_for(proposal, client, timeout).await?;
         Ok(Applied { result, revision, slot })
     }
 

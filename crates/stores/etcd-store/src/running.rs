@@ -21,7 +21,7 @@ impl Node {
         let binding = KvBinding::default();
         let shared = binding.shared.clone();
         let (node, machine) = node::Node::start(config, binding)?;
-        Ok(Node { node, handle: Handle { machine, shared, is_for_client: false } })
+        Ok(Node { node, handle: Handle { machine, shared, client: None } })
     }
 
     /// Access for front-ends.

@@ -57,7 +57,7 @@ pub use peers::PeerAnswer;
 pub use serving::http::json;
 pub use shares::SystemShares;
 pub use step::{Planner, Step, run_step};
-pub use store::{Store, StoreLimits};
+pub use store::{Store, StoreLimits, WithdrawOnDrop};
 pub use users::{Identity, LoginError, Users};
 pub use watch::Watch;
 

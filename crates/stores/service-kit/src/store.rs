@@ -10,7 +10,7 @@ use etcd_machine::{
 };
 use etcd_store::{Handle, Holder, LeaseTimes, Renewal};
 use futures_util::future::BoxFuture;
-use node::Feature;
+use node::{Feature, Withdrawal};
 use sim_hooks::planted;
 
 use crate::accounts::UsersCheck;
@@ -52,6 +52,16 @@ pub struct Store {
     shares: Option<Arc<Shares>>,
     /// Only `system` has it: services check their callers, and then act as the server.
     users_check: Option<UsersCheck>,
+}
+
+/// Withdraws the writes of a [`withdrawable`](Store::withdrawable) store when it is dropped.
+#[derive(Debug)]
+pub struct WithdrawOnDrop(Withdrawal);
+
+impl Drop for WithdrawOnDrop {
+    fn drop(&mut self) {
+        self.0.withdraw();
+    }
 }
 
 /// Where a keyspace's settings are looked up. Services keep a store for as long as they run, so it must hold no copy of them.
@@ -106,6 +116,16 @@ impl Store {
     #[must_use]
     pub fn by(&self, caller: &Caller) -> Store {
         Store { caller: caller.clone(), ..self.clone() }
+    }
+
+    /// The same keyspace, for a task that outlives its client and must learn what became of its writes. Once the guard is dropped,
+    /// a write that is not in the log yet fails without an effect.
+    pub fn withdrawable(&self) -> (Store, WithdrawOnDrop) {
+        let withdrawal = Withdrawal::default();
+        (
+            Store { handle: self.handle.for_client(withdrawal.clone()), ..self.clone() },
+            WithdrawOnDrop(withdrawal),
+        )
     }
 
     /// Refuses a caller who lacks one of these rights, as far as this member knows.
@@ -248,7 +268,7 @@ impl Store {
             }
             let relayed =
                 (self.shares.is_some() && self.handle.is_lagging() && shares::is_new_work(self, &command)?)
-                    .then(|| self.handle.for_client());
+                    .then(|| self.handle.for_client(Withdrawal::default()));
             let handle = relayed.as_ref().unwrap_or(&self.handle);
             let applied = handle.propose(command.by(self.caller.clone()), self.limits.timeout).await?;
             Ok((applied.revision, applied.result?))

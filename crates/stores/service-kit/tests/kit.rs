@@ -27,6 +27,19 @@ async fn a_watch_delivers_history_and_then_new_changes_once_each() {
 }
 
 #[sim_test::test]
+async fn a_withdrawn_write_fails_without_an_effect() {
+    let cluster = TestCluster::start().await;
+    let store = cluster.host.keyspace(service_kit::DEFAULT).unwrap();
+    let (withdrawable, guard) = store.withdrawable();
+    withdrawable.write(vec![ops::put("before", "x")]).await.unwrap();
+    drop(guard);
+    assert!(withdrawable.write(vec![ops::put("after", "x")]).await.is_err());
+    store.write(vec![ops::put("other", "x")]).await.unwrap();
+    let keys = Vec::from_iter(store.list("").await.unwrap().1.into_iter().map(|row| row.key));
+    assert_eq!(keys, ["before", "other"]);
+}
+
+#[sim_test::test]
 async fn a_watch_ends_at_a_revision_that_is_too_large_to_hold() {
     let cluster = TestCluster::start().await;
     let store = cluster.host.keyspace(service_kit::DEFAULT).unwrap();

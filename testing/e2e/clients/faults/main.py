@@ -41,7 +41,8 @@ class Application:
         self.row = row
         self.events: list[books.Event] = []
         with (system.directory / "applications.log").open("a") as log:
-            command = [*row.command(system), key]
+            # On a small machine the applications fill the CPUs. They would slow a server's restart, which is what is compared.
+            command = ["nice", *row.command(system), key]
             self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True, process_group=0)
         threading.Thread(target=self.record, args=[system.directory / f"{key}.log"], daemon=True).start()
 

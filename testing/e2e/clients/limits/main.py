@@ -20,7 +20,8 @@ def main(program: str, name: str, *halves: str) -> None:
     service = importlib.import_module(f"services.{name}")
     for half in halves or FLAGS:
         say(f"{name}: {half}")
-        with new_cluster(program, service.KEYSPACE, service.LISTEN, service.FLAGS + FLAGS[half]) as cluster:
+        flags = getattr(service, f"{half.upper()}_FLAGS", service.FLAGS)
+        with new_cluster(program, service.KEYSPACE, service.LISTEN, flags + FLAGS[half]) as cluster:
             getattr(service, half)(cluster)
 
 

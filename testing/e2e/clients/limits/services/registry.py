@@ -8,6 +8,8 @@ from rig import KIB, MIB, OUTAGES, HttpError, call, each, insist, refused, say, 
 from wire import post
 
 KEYSPACE, LISTEN, FLAGS = "system", ["dns"], ["--memory-limit=1GiB"]
+# The crowd's instances must fit, so that the member runs out of time and not of memory.
+OVERLOAD_FLAGS = ["--memory-limit=6GiB"]
 # Consul's keys count twice, and their values are kept in Base64.
 SHARE_BYTES = 420 * MIB // 2 * 3 // 4
 REGISTER = "/v1/agent/service/register"
