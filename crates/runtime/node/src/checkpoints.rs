@@ -318,6 +318,9 @@ impl Checkpoints {
             Event::InstallCheckpoint { transfer, meta } => {
                 let started = Instant::now();
                 self.shared.metrics.installing.store(true, Ordering::Relaxed);
+                if self.shared.store.engine().is_some() {
+                    self.staged.begin_installation((meta.at, meta.epoch))?;
+                }
                 let installed = match self.install((meta.at, meta.epoch), applier) {
                     Ok(()) => true,
                     Err(InstallError::Refused(error)) => {

@@ -1,4 +1,7 @@
 //! Stores the chunks of a checkpoint from a peer until all have arrived.
+//!
+//! A state on disk is replaced in place. So its chunks stay until the installation has ended, and a start after a crash finishes it.
+//! Otherwise the replica could not vote until a leader had sent them again, and if too many could not, there would be no leader.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,11 +12,27 @@ use budget::memory::{counted, note_loading};
 use bytes::Bytes;
 use encryption::{Cipher, Keyring};
 use state_machine::StagedChunks;
+use types::{Epoch, Slot, Wire};
 
 use crate::checkpoint_file::{open_chunk, seal_chunk};
+use crate::member_file::replace;
 
 /// How many chunks ahead of the current one are prefetched.
 const CHUNKS_AHEAD: u64 = 4;
+
+/// The directory of the chunks, beside that of the state.
+pub(crate) const DIRECTORY: &str = "staged";
+
+/// The file that says that the installation has begun. It holds an [`Installation`].
+const MARKER: &str = "installing";
+
+/// The last entry that the checkpoint covers.
+struct Installation {
+    slot: Slot,
+    epoch: Epoch,
+}
+
+types::wire_fields! { Installation { slot, epoch } }
 
 /// Where chunks from a peer are kept until all are there.
 pub(crate) enum Staged {
@@ -55,6 +74,23 @@ impl Staged {
         }
     }
 
+    /// Makes the chunks durable, and notes that the checkpoint at `slot` is about to replace the state.
+    pub(crate) fn begin_installation(&self, (slot, epoch): (Slot, Epoch)) -> Result<(), StageError> {
+        let Staged::Files(directory, _) = self else { return Ok(()) };
+        let marker = Installation { slot, epoch }.to_bytes();
+        sync_chunks(directory)
+            .and_then(|()| replace(directory, &directory.join(MARKER), &marker))
+            .map_err(|source| stage_failure(directory, source))
+    }
+
+    /// The last entry of the checkpoint whose installation an earlier run has begun.
+    pub(crate) fn begun_installation(&self) -> Option<(Slot, Epoch)> {
+        let Staged::Files(directory, _) = self else { return None };
+        let Installation { slot, epoch } =
+            Wire::from_bytes(fs::read(directory.join(MARKER)).ok()?.into()).ok()?;
+        Some((slot, epoch))
+    }
+
     /// Removes all staged chunks, including those that an earlier run left behind.
     pub(crate) fn clear(&mut self) -> Result<(), StageError> {
         match self {
@@ -85,13 +121,10 @@ impl StagedChunks for Staged {
     }
 
     fn take(&mut self, index: u64) -> Option<Bytes> {
-        let chunk = self.read(index);
         match self {
-            Staged::Memory(chunks) => drop(chunks.remove(&index)),
-            // A file that cannot be removed now is removed later with the directory.
-            Staged::Files(directory, _) => drop(fs::remove_file(directory.join(index.to_string()))),
+            Staged::Memory(chunks) => chunks.remove(&index),
+            Staged::Files(..) => self.read(index),
         }
-        chunk
     }
 }
 
@@ -101,6 +134,13 @@ fn stage(path: &Path, chunk: &[u8]) -> io::Result<()> {
     file.write_all(chunk)?;
     os::evict(&file, 0, chunk.len() as u64);
     Ok(())
+}
+
+fn sync_chunks(directory: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        fs::File::open(entry?.path())?.sync_data()?;
+    }
+    directory.parent().map_or(Ok(()), |member| fs::File::open(member)?.sync_all())
 }
 
 fn stage_failure(directory: &Path, source: io::Error) -> StageError {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use disk::{StateEngine, is_damage};
 use encryption::Keyring;
 use scheduler::Class;
+use sim_hooks::reached;
 use state_machine::{Applier, Fatal, Header, InstallError, StateMachine, Version};
 use types::with_sources;
 use types::{Epoch, NodeId, Slot};
@@ -20,6 +21,7 @@ use crate::mailbox::BlockingBudget;
 use crate::member::{AppliedMembers, Publication};
 use crate::recovery::IntactLog;
 use crate::scheduling::Workers;
+use crate::staging::{self, Staged};
 use crate::state_store::StateStore;
 
 /// Starts the worker that applies entries.
@@ -87,6 +89,10 @@ impl<B: Binding> OpenState for Opener<B> {
     ) -> Result<State, OpenError> {
         let source = self.binding.as_ref().expect("a state is opened once").source();
         let (mut applier, store) = open_machine(source, directory, self.keys.as_ref())?;
+        if let Some(directory) = directory.filter(|_| applier.machine().is_incomplete()) {
+            let staged = Staged::files(directory.with_file_name(staging::DIRECTORY), self.keys.as_ref());
+            finish_installation(&mut applier, staged)?;
+        }
         if let (StateStore::File(file), Some(log)) = (&store, log)
             && let Err(error) = log.replay(&mut applier, file)
         {
@@ -120,6 +126,26 @@ impl<B: Binding> OpenState for Opener<B> {
             }),
         })
     }
+}
+
+/// Installs the checkpoint whose installation was interrupted. If its chunks are damaged, the state waits for another.
+fn finish_installation<M: StateMachine>(
+    applier: &mut Applier<M>,
+    mut staged: Staged,
+) -> Result<(), OpenError> {
+    let Some(expected) = staged.begun_installation() else { return Ok(()) };
+    reached!("a replica restarts with half of a checkpoint installed");
+    match applier.install(expected, &mut staged) {
+        Ok(()) => tracing::info!(at = %expected.0, "finished the installation of a checkpoint"),
+        Err(InstallError::Refused(cause)) => {
+            tracing::warn!(at = %expected.0, "cannot finish the installation of a checkpoint: {cause}");
+        }
+        Err(InstallError::Changed(cause)) => {
+            return Err(Fatal { operation: "install a checkpoint", reason: with_sources(&cause) }.into());
+        }
+        Err(InstallError::Engine(fatal)) => return Err(fatal.into()),
+    }
+    Ok(())
 }
 
 pub(crate) fn open_machine<M: StateMachine>(
@@ -170,5 +196,43 @@ impl OpenError {
 impl From<Fatal> for OpenError {
     fn from(error: Fatal) -> OpenError {
         if is_damage(&error) { OpenError::Damaged(error.reason) } else { OpenError::Failed(error) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn open_store(directory: Option<&Path>) -> Applier<etcd_machine::Machine> {
+        open_machine(Source::Engine(etcd_machine::Machine::open), directory, None).unwrap().0
+    }
+
+    #[test]
+    fn an_interrupted_installation_is_finished_unless_it_had_not_begun_or_a_chunk_is_damaged() {
+        for (has_begun, is_damaged) in [(true, false), (false, false), (true, true)] {
+            let member = tempfile::tempdir().unwrap();
+            let (state, chunks) = (member.path().join("state"), member.path().join(staging::DIRECTORY));
+            let mut staged = Staged::files(chunks.clone(), None);
+            let mut leader = open_store(None);
+            leader.apply(Slot(1), &[(Epoch::default(), state_machine::Content::Nothing)]).unwrap();
+            let mut checkpoint = leader.checkpoint().unwrap();
+            let (chunk, is_last) = checkpoint.chunk(0).unwrap().unwrap();
+            assert!(is_last);
+            staged.put(0, chunk).unwrap();
+            if has_begun {
+                staged.begin_installation(checkpoint.at()).unwrap();
+            }
+            // It stops after the old state is gone, as a crash would.
+            open_store(Some(&state)).restore(&mut |_| None).unwrap_err();
+            if is_damaged {
+                std::fs::write(chunks.join("0"), "damage").unwrap();
+            }
+
+            let mut store = open_store(Some(&state));
+            assert!(store.machine().is_incomplete());
+            finish_installation(&mut store, staged).unwrap();
+            drop(store);
+            assert_eq!(open_store(Some(&state)).machine().is_incomplete(), !has_begun || is_damaged);
+        }
     }
 }

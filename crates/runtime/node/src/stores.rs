@@ -17,7 +17,7 @@ use crate::member_file::MemberIdentity;
 use crate::rebuild::{self, Rebuilder};
 use crate::recovery::IntactLog;
 use crate::shares::scaled_to_memory;
-use crate::staging::Staged;
+use crate::staging::{self, Staged};
 use crate::state::{OpenState, State};
 use crate::sync_mode::{SyncMode, open_with_journal};
 use crate::unsynced_log::{UnsyncedLog, may_have_lost_tail};
@@ -122,7 +122,7 @@ impl Stores {
             reached!("a log that was not synced may have lost its tail");
             recovery.tail_damaged = true;
         }
-        let mut staged = Staged::files(member.join("staged"), keys);
+        let mut staged = Staged::files(member.join(staging::DIRECTORY), keys);
         staged.clear().map_err(|source| StartError::System {
             what: "to remove what an earlier run had staged",
             source: std::io::Error::other(source),
@@ -168,7 +168,6 @@ impl Stores {
     /// Logs what recovery found torn, damaged or incomplete.
     pub(crate) fn log_report(&self) {
         reached!("a log is torn or damaged at the start", if !self.recovery.report.is_empty());
-        reached!("a replica restarts with half of a checkpoint installed", if self.state.members.is_none());
         for fact in &self.recovery.report {
             tracing::warn!(path = self.log_path, "{fact}");
         }
