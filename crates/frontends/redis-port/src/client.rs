@@ -36,8 +36,8 @@ pub(crate) enum Mail {
     Gap(usize),
     /// Shards were added or removed.
     ShardsChanged,
-    /// `CLIENT UNBLOCK`.
-    Unblock { with_error: bool },
+    /// `CLIENT UNBLOCK`. The connection drops `pending` once its wait has ended.
+    Unblock { with_error: bool, pending: tokio::sync::oneshot::Sender<()> },
     /// Nothing may be popped for the blocked command before `until`. The connection drops `pending` once that is certain.
     SuspendPop { until: tokio::time::Instant, pending: Arc<()> },
     /// Sentinel's events, for the client to pick from.

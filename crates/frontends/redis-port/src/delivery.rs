@@ -308,7 +308,7 @@ fn write_by_reference(session: &mut Session, shard: usize, replies: Replies<'_>,
 
 /// Acts on all mail.
 pub(crate) async fn read_mail(session: &mut Session) {
-    let mut unblocking = None;
+    let mut unblockings = Vec::new();
     let mut suspensions = Vec::new();
     for mail in session.client.take_mail(|_| true) {
         match mail {
@@ -324,13 +324,13 @@ pub(crate) async fn read_mail(session: &mut Session) {
                 session.client.send(Mail::CheckRights(pending))
             }
             Mail::Replaced => session.is_closing |= session.client.profile().is_subscriber(),
-            Mail::Unblock { with_error } => unblocking = Some(with_error),
+            Mail::Unblock { with_error, pending } => unblockings.push((with_error, pending)),
             Mail::SuspendPop { until, pending } => suspensions.push((until, pending)),
             push => write_push(session, push),
         }
     }
     // Last, so that a reply that has arrived is not thrown away.
-    if let Some(with_error) = unblocking {
+    for (with_error, _pending) in unblockings {
         Box::pin(stop_waiting(session, with_error)).await;
     }
     for (until, _pending) in suspensions {

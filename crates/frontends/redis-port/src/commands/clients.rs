@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use redis_machine::args::{Options, integer};
 use redis_machine::{Error, Output, Result, parse_i64};
+use serving::lifecycle::DRAIN_TIMEOUT;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
 use types::sync::lock;
 
 use super::client_filters;
@@ -27,7 +30,6 @@ pub(super) fn run(session: &Session, subcommand: &str, args: &[&[u8]], out: &mut
             out.verbatim(&clients.iter().map(|client| describe(hub, &address, client)).collect::<String>());
         }
         "kill" => kill(session, args, out)?,
-        "unblock" => out.flag(unblock(hub, args)?),
         "pause" => {
             hub.extend_pause(parse_pause(args)?);
             out.ok();
@@ -110,12 +112,19 @@ fn kill(session: &Session, args: &[&[u8]], out: &mut Output) -> Result {
     Ok(())
 }
 
-fn unblock(hub: &Hub, args: &[&[u8]]) -> Result<bool> {
+/// Answers once the wait has ended, which takes a write to the log. An element that is pushed after the answer stays in its list.
+pub(super) async fn unblock(hub: &Hub, args: &[&[u8]]) -> Result<bool> {
     let mut options = Options(&args[1..]);
     let with_error = !options.accept("timeout") && options.accept("error");
     options.finish().map_err(|_| Error::new("CLIENT UNBLOCK reason should be TIMEOUT or ERROR"))?;
     let client = hub.client(integer(args[0])? as u64).filter(|client| client.profile().is_blocked);
-    Ok(client.inspect(|client| client.send(Mail::Unblock { with_error })).is_some())
+    let (pending, ended) = oneshot::channel();
+    if client.map(|client| client.send(Mail::Unblock { with_error, pending })).is_none() {
+        return Ok(false);
+    }
+    // The other connection may be stuck in a write to its socket.
+    timeout(DRAIN_TIMEOUT, ended).await.ok();
+    Ok(true)
 }
 
 fn parse_pause(args: &[&[u8]]) -> Result<Pause> {

@@ -62,7 +62,8 @@ async fn dispatch(session: &mut Session, args: &[&[u8]], out: &mut Output) -> Re
                 caching::confirm_tracking(session).await;
             }
         }
-        ("client", subcommand @ ("list" | "info" | "kill" | "unblock" | "pause" | "unpause")) => {
+        ("client", "unblock") => out.flag(Box::pin(clients::unblock(&session.hub, &args[2..])).await?),
+        ("client", subcommand @ ("list" | "info" | "kill" | "pause" | "unpause")) => {
             clients::run(session, subcommand, args, out)?
         }
         ("client" | "acl" | "select" | "quit" | "monitor" | "readonly" | "readwrite" | "asking", _) => {
