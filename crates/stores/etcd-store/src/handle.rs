@@ -124,6 +124,11 @@ impl Handle {
         self.shared.revision()
     }
 
+    /// As [`revision`](Handle::revision), and never below an event that a subscriber has got. It takes a lock.
+    pub fn published_revision(&self) -> etcd_machine::Revision {
+        self.shared.published_revision()
+    }
+
     /// Subscribes to everything that is applied from now on.
     ///
     /// Take the subscription first and [`revision`](Handle::revision) after it: revisions above come, or have

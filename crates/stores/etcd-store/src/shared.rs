@@ -80,6 +80,11 @@ impl Shared {
         self.set_revision(revision);
     }
 
+    pub(crate) fn published_revision(&self) -> Revision {
+        let _not_advancing = lock(&self.subscribing);
+        self.revision()
+    }
+
     pub(crate) fn subscribe(&self) -> broadcast::Receiver<Published> {
         let _not_advancing = lock(&self.subscribing);
         self.events.subscribe()

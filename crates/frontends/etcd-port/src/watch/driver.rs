@@ -106,7 +106,7 @@ impl Driver {
 
     fn create(&mut self, request: pb::WatchCreateRequest) {
         self.context.metrics.rpcs.watches.add(1);
-        let revision = self.context.handle.revision();
+        let revision = self.context.handle.published_revision();
         let (asked_id, start) = (request.watch_id, request.start_revision);
         if start < 0 {
             return self.refuse(revision, errors::COMPACTED.1);
@@ -163,7 +163,7 @@ impl Driver {
                 Err(status) => return Err(Status::unavailable(status.message())),
             }
         }
-        let revision = self.context.handle.revision();
+        let revision = self.context.handle.published_revision();
         for (watch_id, cancel_reason) in lost {
             self.forget(watch_id);
             self.queue.push(Frame { watch_id, revision, canceled: true, cancel_reason, ..Frame::default() });
@@ -204,7 +204,7 @@ impl Driver {
 
     fn cancel(&mut self, watch_id: i64) {
         if self.forget(watch_id) {
-            let revision = self.context.handle.revision();
+            let revision = self.context.handle.published_revision();
             self.queue.push(Frame { watch_id, revision, canceled: true, ..Frame::default() });
         }
     }
