@@ -170,7 +170,14 @@ class Transactions:
             expect(self.cluster.call(f"{API}/{tx.id}"), {"state": wanted["state"]})
 
     def start(self, mode: str, own_id: str | None = None, timeout_ms: int = 300_000) -> Transaction:
-        answer = self.cluster.call(f"{API}/begin", {"concurrency": mode, "id": own_id, "timeout_ms": timeout_ms})
+        request = {"concurrency": mode, "id": own_id, "timeout_ms": timeout_ms}
+        answer = self.cluster.call(f"{API}/begin", request)
+        # Each takeover at an id doubles the silence that the next one needs, and a `begin` waits for only 5 s.
+        replaced = sum(it.own_id == own_id for it, _ in self.ended) if own_id else 0
+        for _ in range(2**replaced - 1):
+            if answer.get("error") != "in_progress":
+                break
+            answer = self.cluster.call(f"{API}/begin", request)
         expect(answer, {"http": 200, "state": "active", "concurrency": mode})
         self.open.append(Transaction(mode, next(self.numbers), answer["id"], own_id))
         return self.open[-1]
