@@ -199,6 +199,7 @@ fn start(site: &mut Site) -> anyhow::Result<Vec<Running>> {
     }
     // Workloads that begin by reading or writing an initial state do so without faults.
     std::thread::sleep(Duration::from_secs(1));
+    loads.iter().try_for_each(Running::await_start)?;
     Ok(loads)
 }
 

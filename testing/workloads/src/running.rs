@@ -35,19 +35,29 @@ impl Running {
         self.name
     }
 
+    /// Waits until the workload has set up its initial state and started a client, or has ended.
+    ///
+    /// # Errors
+    /// That takes too long.
+    pub fn await_start(&self) -> anyhow::Result<()> {
+        let started = eventually(|| {
+            ensure!(self.has_ended() || !self.target.progress().is_empty(), "no client has started");
+            Ok(())
+        });
+        started.context(self.name)
+    }
+
     /// Waits until each client has had `count` more operations acknowledged through each of `members`.
     ///
     /// # Errors
     /// That takes too long, or the workload has failed.
     pub fn await_progress(&mut self, members: &[usize], count: u64) -> anyhow::Result<()> {
         let before = self.target.progress().clone();
-        let thread = self.thread.as_ref();
-        let has_ended = || thread.is_none_or(JoinHandle::is_finished);
         self.target.set_awaited(true);
         let progressed = eventually(|| {
             let now = self.target.progress().clone();
-            ensure!(has_ended() || !now.is_empty(), "no client has started");
-            for (client, now) in now.iter().enumerate().filter(|_| !has_ended()) {
+            ensure!(self.has_ended() || !now.is_empty(), "no client has started");
+            for (client, now) in now.iter().enumerate().filter(|_| !self.has_ended()) {
                 for &member in members {
                     let wanted = before.get(client).map_or(0, |before| before[member].acknowledged) + count;
                     let (name, error) = (member + 1, &now[member].last_error);
@@ -60,7 +70,7 @@ impl Running {
             Ok(())
         });
         self.target.set_awaited(false);
-        if has_ended() {
+        if self.has_ended() {
             self.join()?;
             anyhow::bail!("{} ended by itself", self.name);
         }
@@ -79,6 +89,10 @@ impl Running {
     pub fn finish(mut self) -> anyhow::Result<String> {
         self.stop();
         self.join()
+    }
+
+    fn has_ended(&self) -> bool {
+        self.thread.as_ref().is_none_or(JoinHandle::is_finished)
     }
 
     fn join(&mut self) -> anyhow::Result<String> {
