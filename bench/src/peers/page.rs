@@ -121,7 +121,7 @@ const WORST_KINDS: [Kind; 4] = [Kind::Throughput, Kind::TailLatency, Kind::Cpu, 
 const WORST_CAPTIONS: [Caption; 4] = [
     Caption {
         kind: Kind::Throughput,
-        workload: "2PC, on the client's connections",
+        workload: "2PC, in one request",
         text: "Transactions a second across two databases, beside two-phase commit without crash recovery",
     },
     Caption {
@@ -129,7 +129,11 @@ const WORST_CAPTIONS: [Caption; 4] = [
         workload: "`SET`, leader of 3 members",
         text: "Latency of a Redis write on three servers, 99th percentile",
     },
-    Caption { kind: Kind::Cpu, workload: "proxied request", text: "CPU time to proxy an HTTP request" },
+    Caption {
+        kind: Kind::Cpu,
+        workload: "proxied request, imported route",
+        text: "CPU time to proxy an HTTP request, on a route that was imported from nginx",
+    },
     Caption { kind: Kind::Memory, workload: "idle connection", text: "Memory for an idle HTTP connection" },
 ];
 
