@@ -25,6 +25,10 @@ use crate::quota::Quota;
 use crate::watch_hub::hub::Hub;
 use crate::watch_hub::page_cache::PageCache;
 
+/// Shorter than the second that Kubernetes gives a probe by default.
+const HAND_OVER_WAIT: Duration = Duration::from_millis(750);
+const HAND_OVER_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
 /// Shared by all connections of a server.
 pub(crate) struct ServerContext {
     pub(crate) handle: Handle,
@@ -155,6 +159,13 @@ impl ServerContext {
     /// Whether this member knows a leader. That suffices to pass renewals on, even while its own disk hangs.
     pub(crate) fn knows_leader(&self) -> bool {
         self.handle.metrics().has_leader.load(Ordering::Relaxed)
+    }
+
+    /// Waits briefly for a leader, unless this member is starting or cut off. A planned hand-over then does not look like an outage.
+    pub(crate) async fn wait_for_hand_over(&self) {
+        let is_over =
+            || self.knows_leader() || self.handle.outage().is_some() || self.handle.waiting().is_some();
+        timing::wait_until(HAND_OVER_WAIT, HAND_OVER_POLL_INTERVAL, is_over).await;
     }
 
     /// The name of the keyspace.

@@ -21,7 +21,7 @@ pub(crate) async fn check(context: &ServerContext, _call: Call, request: pb::Hea
     if !request.service.is_empty() {
         return Err(Status::not_found("unknown service"));
     }
-    Ok(now(context))
+    Ok(current(context).await)
 }
 
 /// Tells the health now, and whenever it changes.
@@ -48,7 +48,7 @@ pub(crate) async fn watch(
 async fn tell(context: Arc<ServerContext>, news: mpsc::Sender<Answer>) {
     let mut told = None;
     loop {
-        let health = now(&context);
+        let health = current(&context).await;
         if told != Some(health) {
             told = Some(health);
             if news.send(Ok(health)).await.is_err() {
@@ -63,7 +63,8 @@ async fn tell(context: Arc<ServerContext>, news: mpsc::Sender<Answer>) {
     }
 }
 
-fn now(context: &ServerContext) -> pb::HealthCheckResponse {
+async fn current(context: &ServerContext) -> pb::HealthCheckResponse {
+    context.wait_for_hand_over().await;
     let is_serving = context.has_leader() && context.handle.waiting().is_none();
     let status = if is_serving { ServingStatus::Serving } else { ServingStatus::NotServing };
     pb::HealthCheckResponse { status: status.into() }

@@ -155,6 +155,7 @@ async fn unhealthy(context: &ServerContext, request: &Request<()>) -> Option<Str
     if is_serializable {
         return Check::SerializableRead.run(context).await.err().map(|why| format!("RANGE ERROR:{why}"));
     }
+    context.wait_for_hand_over().await;
     if context.handle.leader().is_none() {
         return Some("RAFT NO LEADER".to_owned());
     }

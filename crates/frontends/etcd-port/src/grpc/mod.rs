@@ -113,6 +113,9 @@ async fn admit(
     let method = rpc.method;
     let metadata = Metadata::read(headers);
     context.metrics.clients.count(method.describe().2, metadata.api_version);
+    if metadata.requires_leader() && !context.knows_leader() {
+        Box::pin(context.wait_for_hand_over()).await;
+    }
     check_leader(context, method, &metadata)?;
     if context.handle.waiting().is_some() {
         // Boxed, so that the future of every call stays small.

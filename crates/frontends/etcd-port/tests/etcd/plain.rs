@@ -1,12 +1,14 @@
 //! Plain HTTP, and bytes that are neither HTTP nor gRPC, on the client port (`etcd-api.md` §4.11).
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
-use crate::common::{TestServer, exchange, http_get, serve, within};
+use crate::common::{PATIENCE, TestServer, exchange, http_get, pair, put, serve, within};
 use etcd_port::ServerConfig;
 use etcd_proto::health::HealthCheckRequest;
 use etcd_proto::health::HealthClient;
 use etcd_proto::health::health_check_response::ServingStatus;
+use etcd_store::{Config, Node, Storage};
 use futures_util::{SinkExt, StreamExt};
 use http::{HeaderValue, StatusCode};
 use serving::client_port::{ListenerKind, PortSettings};
@@ -39,6 +41,35 @@ async fn without_a_leader_health_is_503_and_local_health_is_not() {
     let mut health = HealthClient::new(server.channel.clone());
     let status = health.check(HealthCheckRequest::default()).await.unwrap().into_inner().status;
     assert_eq!(status, i32::from(ServingStatus::NotServing));
+}
+
+#[sim_test::test]
+async fn probes_and_calls_that_require_a_leader_wait_for_a_short_election() {
+    let directory = tempfile::tempdir().unwrap();
+    let [first, second] = pair();
+    let second = Config { storage: Storage::Directory(directory.path().to_owned()), ..second };
+    let other = Node::start(&second).unwrap();
+    let mut server = TestServer::of(first, ServerConfig::default(), true).await;
+    other.stop().await;
+    let is_leaderless = || server.node.handle().leader().is_none();
+    assert!(timing::wait_until(PATIENCE, Duration::from_millis(5), is_leaderless).await);
+    let mut health = HealthClient::new(server.channel.clone());
+    let mut write = tonic::Request::new(put("key", "value"));
+    write.metadata_mut().insert("hasleader", "true".parse().unwrap());
+
+    let (plain, grpc, written, _other) = tokio::join!(
+        http_get(server.address, "/health"),
+        health.check(HealthCheckRequest::default()),
+        server.kv.put(write),
+        async {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            Node::start(&second).unwrap()
+        }
+    );
+
+    assert!(plain.starts_with("HTTP/1.1 200 "), "{plain}");
+    assert_eq!(grpc.unwrap().into_inner().status, i32::from(ServingStatus::Serving));
+    assert_eq!(written.unwrap().into_inner().header.unwrap().revision, 2);
 }
 
 #[sim_test::test]

@@ -1,5 +1,7 @@
 //! The reads of `/v1/agent/` and `/v1/status/`.
 
+use std::time::Duration;
+
 use http::StatusCode;
 use registry_catalog::{Catalog, Endpoint, Key, Node, NodeKind, Status};
 use serde_json::{Map, Value, json};
@@ -17,6 +19,9 @@ const API_VERSION: &str = "1.20.0";
 /// Serf's numbers for a member's state.
 const SERF_ALIVE: u8 = 1;
 const SERF_FAILED: u8 = 4;
+/// Shorter than the second that Kubernetes gives a probe by default.
+const HAND_OVER_WAIT: Duration = Duration::from_millis(750);
+const HAND_OVER_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 pub(super) async fn describe_self(call: &Call<'_>) -> Reply {
     let state = match &call.registry.own {
@@ -119,7 +124,13 @@ pub(super) async fn health_by_name(call: &Call<'_>, name: &str) -> Reply {
     )
 }
 
-pub(super) fn leader(call: &Call<'_>) -> Reply {
+/// Readiness probes take the empty string for an outage, so this waits briefly for a planned hand-over to end.
+pub(super) async fn leader(call: &Call<'_>) -> Reply {
+    if let Backend::Member(host) = &call.registry.backend {
+        let system = host.system()?;
+        let is_over = || system.leader().is_some() || system.handle().outage().is_some();
+        timing::wait_until(HAND_OVER_WAIT, HAND_OVER_POLL_INTERVAL, is_over).await;
+    }
     Ok(call.json(&leader_address(call)?))
 }
 

@@ -58,7 +58,7 @@ pub(super) const UNSUPPORTED: [&str; 26] = [
 #[rustfmt::skip]
 static ENDPOINTS: [Endpoint; 39] = [
     put("txn", Absent, |call, _| Box::pin(txn::run(call))),
-    get("status/leader", Absent, |call, _| Box::pin(ready(agent_info::leader(call)))),
+    get("status/leader", Absent, |call, _| Box::pin(agent_info::leader(call))),
     get("status/peers", Absent, |call, _| Box::pin(ready(agent_info::peers(call)))),
     get("agent/self", Absent, |call, _| Box::pin(agent_info::describe_self(call))),
     get("agent/members", Absent, |call, _| Box::pin(agent_info::members(call))),
