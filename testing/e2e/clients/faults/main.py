@@ -27,10 +27,11 @@ import verdicts
 from rows import Row, all_rows
 from starter import wait_until
 from systems import SYSTEMS, Althing, System, compile_slow_disk, timestamp
-from troubles import COLUMNS
+from troubles import COLUMNS, OversizedTrouble
 
 # How long applications get to resume once the system is healthy again.
 RESUME_SECONDS = 20
+COLUMN_TRIES = 4
 LOGS = page.ROOT / "target/client-faults"
 
 
@@ -64,9 +65,17 @@ class Application:
 
 
 def run_column(system: System, rows: list[Row], trouble: str) -> list[books.Cell]:
+    """Only the size of the trouble decides whether it is run again, never what the applications saw."""
+    for attempt in range(1, COLUMN_TRIES):
+        with suppress(OversizedTrouble):
+            return try_column(system, rows, trouble, f"{trouble}-{attempt}-")
+    return try_column(system, rows, trouble, f"{trouble}-{COLUMN_TRIES}-")
+
+
+def try_column(system: System, rows: list[Row], trouble: str, key_prefix: str) -> list[books.Cell]:
     """New applications run side by side, so that one that is stuck spoils only its own cell."""
     with ExitStack() as running:
-        applications = [running.enter_context(closing(Application(row, system, f"{trouble}{number}"))) for number, row in enumerate(rows)]
+        applications = [running.enter_context(closing(Application(row, system, f"{key_prefix}{number}"))) for number, row in enumerate(rows)]
         for application in applications:
             wait_until(partial(application.works_since, 0), what=f"{application.row.client} works on {system.name}")
         column = COLUMNS[trouble]

@@ -1,10 +1,12 @@
 """Other clients of the applications' servers: `neighbours.py BEHAVIOUR PROTOCOL ADDRESSES`. It ends when the trouble is over.
 
-It runs in the system's directory, where `measure` leaves the size of a slow command.
+It runs in the system's directory, where `measure` leaves the size of a slow command. If that command takes far too long, it stores a
+smaller size and exits with `os.EX_TEMPFAIL`.
 """
 
 import base64
 import json
+import os
 import sys
 import time
 from collections.abc import Callable
@@ -17,6 +19,8 @@ import redis
 
 SLOW_SECONDS = 3
 SLOW_SECONDS_MIN = 2.3
+# redis-py gives up after 5 s. A longer command is another trouble than the one that the other servers have had.
+SLOW_SECONDS_MAX = 4.5
 TRIES = 6
 # A slow command repeats a step of at least this duration. An etcd transaction has room for 128 steps.
 STEP_SECONDS = 0.1
@@ -115,7 +119,7 @@ def steps_of_slow_command(server: Redis | Etcd) -> int:
     return min(STEPS_MAX, max(1, round(steps * SLOW_SECONDS / seconds_of(server, steps))))
 
 
-def slow_command(server: Redis | Etcd, steps: int, hasty_clients: int) -> str:
+def slow_command(server: Redis | Etcd, steps_file: Path, hasty_clients: int) -> str:
     def gives_up(number: int, write: Callable[[], object]) -> bool:
         # The slow command must have begun.
         time.sleep(0.3 + number / 50)
@@ -125,6 +129,7 @@ def slow_command(server: Redis | Etcd, steps: int, hasty_clients: int) -> str:
             return True
         return False
 
+    steps = int(steps_file.read_text())
     # On a busy machine the measurements can be far off. A command that was too quick has been no trouble, so it is tried again.
     for _ in range(TRIES):
         writes = [server.hasty_write(it) for it in range(hasty_clients)]
@@ -132,9 +137,13 @@ def slow_command(server: Redis | Etcd, steps: int, hasty_clients: int) -> str:
             outcomes = threads.map(gives_up, range(hasty_clients), writes)
             seconds = seconds_of(server, steps)
             gave_up = sum(outcomes)
-        if seconds > SLOW_SECONDS_MIN:
+        if SLOW_SECONDS_MIN < seconds <= SLOW_SECONDS_MAX:
             return f"one command took {seconds:.1f} s, and {gave_up} of {hasty_clients} hasty clients gave up"
-        steps = min(STEPS_MAX, round(steps * SLOW_SECONDS / seconds))
+        steps = min(STEPS_MAX, max(1, round(steps * SLOW_SECONDS / seconds)))
+        steps_file.write_text(str(steps))
+        if seconds > SLOW_SECONDS_MAX:
+            print(f"a slow command on {Path.cwd().name} took {seconds:.1f} s instead of {SLOW_SECONDS}", file=sys.stderr)
+            sys.exit(os.EX_TEMPFAIL)
         # The followers and the applications catch up first.
         time.sleep(2 * SLOW_SECONDS)
     raise AssertionError(f"the last of {TRIES} slow commands took only {seconds:.1f} s")
@@ -163,7 +172,7 @@ def main(behaviour: str, protocol: str, servers: str) -> None:
             steps_file.write_text(str(steps_of_slow_command(server)))
         return
     if behaviour != "slow-script":
-        report = slow_command(server, int(steps_file.read_text()), HASTY_CLIENTS if behaviour == "timeouts" else 0)
+        report = slow_command(server, steps_file, HASTY_CLIENTS if behaviour == "timeouts" else 0)
     elif isinstance(server, Redis):
         report = slow_script(server)
     else:

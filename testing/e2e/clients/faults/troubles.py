@@ -1,6 +1,7 @@
 # mypy: disallow-untyped-defs
 """The columns of the table: what happens to a system while the applications run."""
 
+import os
 import signal
 import subprocess
 import sys
@@ -15,6 +16,10 @@ import promises
 from systems import Machine, System
 
 Trouble = Callable[[System], None]
+
+
+class OversizedTrouble(AssertionError):
+    """The trouble was worse than its column says, so the cells cannot be compared. The next one will be smaller."""
 
 
 def in_turn(fault: Callable[[System, Machine], None], victims: Callable[[System], Iterable[Machine]] = lambda it: it.victims()) -> Trouble:
@@ -85,8 +90,12 @@ def neighbour(behaviour: str, system: System) -> None:
     """Only Redis and etcd have requests that take seconds. On Althing, the clients of the other protocols must not notice them."""
     program = Path(__file__).with_name("neighbours.py")
     for protocol, port in system.NEIGHBOURS.items():
-        subprocess.run([sys.executable, "-B", program, behaviour, protocol, system.addresses(port)], cwd=system.directory, check=True, timeout=600)
+        command = [sys.executable, "-B", str(program), behaviour, protocol, system.addresses(port)]
+        ended = subprocess.run(command, cwd=system.directory, check=False, timeout=600)
         system.await_health()
+        if ended.returncode == os.EX_TEMPFAIL:
+            raise OversizedTrouble(f"{behaviour} with {protocol}'s protocol")
+        ended.check_returncode()
     time.sleep(2)
 
 
