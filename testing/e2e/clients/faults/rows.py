@@ -1,6 +1,7 @@
 # mypy: disallow-untyped-defs
 """The rows of the table: each application, and the original system that it also runs on."""
 
+import math
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -9,6 +10,8 @@ from pathlib import Path
 from systems import Althing, Command, System
 
 HERE = Path(__file__).parent
+# With more, the applications wait for the CPU instead of the servers. node-redis needs over a second of it to find a new master.
+ROWS_PER_CORE = 4
 
 
 @dataclass(frozen=True)
@@ -62,3 +65,12 @@ def all_rows(consul: Path, etcd_counters: Path) -> list[Row]:
         Row("redis-py, an eventual keyspace", "carts", None, python("applications.py", "eventual", Althing.EVENTUAL_PORT)),
         Row("OpenTelemetry's SDK", "traces", None, python("services.py", "opentelemetry", 2379)),
     ]
+
+
+def split(rows: list[Row], cores: int) -> list[list[Row]]:
+    """Parts of about the same size. The rows of one original stay together, so that it runs only once."""
+    groups = [[it for it in rows if it.original == original] for original in dict.fromkeys(it.original for it in rows)]
+    parts: list[list[Row]] = [[] for _ in range(math.ceil(len(rows) / (ROWS_PER_CORE * cores)))]
+    for group in sorted(groups, key=len, reverse=True):
+        min(parts, key=len).extend(group)
+    return [it for it in parts if it]

@@ -2,12 +2,14 @@
 """The comparison with the original notices each kind of harm, and an exception covers only what it names."""
 
 import unittest
+from pathlib import Path
 from unittest.mock import patch
 
 import page
 import verdicts
 from books import Cell
 from promises import KILL, PARTITION, PAUSE, SLOW_SYNCS_ONE_DEAD
+from rows import all_rows, split
 from verdicts import Exemption, Result, judge
 
 QUORUM = Exemption("Q", {"errors": None, "pause_seconds": 10}, "It needs a majority", (PARTITION,), ("Valkey",), ("queue",))
@@ -73,6 +75,16 @@ class Verdicts(unittest.TestCase):
             results = page.merged(results, run, [row("Althing", column, cell(errors)), row("Valkey", column, cell())])
         self.assertEqual(results["rows"][0]["broken_promises"], ["Pause: 1 errors, and 0 on Valkey"])
         self.assertEqual([it["date"] for it in results["runs"]], ["2", "3"])
+
+    def test_a_small_machine_runs_every_row_once_and_every_original_in_one_part(self) -> None:
+        table = all_rows(Path("consul"), Path("counters"))
+        self.assertEqual(len(split(table, 16)), 1)
+        for cores in (1, 2, 4):
+            parts = split(table, cores)
+            self.assertGreater(len(parts), 1)
+            self.assertCountEqual([it for part in parts for it in part], table)
+            originals = [original for part in parts for original in {it.original for it in part}]
+            self.assertCountEqual(originals, set(originals))
 
 
 if __name__ == "__main__":
