@@ -174,7 +174,7 @@ impl Version {
     /// The version of a group whose log names none. It added the catalog of keyspaces.
     pub const BASE: Version = Version(1);
     /// The highest version that this program supports.
-    pub const SUPPORTED: Version = Version(7);
+    pub const SUPPORTED: Version = Version(8);
 
     /// Whether `feature` is on in this version.
     #[inline]
