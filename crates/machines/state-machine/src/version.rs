@@ -163,6 +163,8 @@ pub enum Feature {
     EventualDeltas,
     /// The gateway's rows may hold hosts that end in a wildcard, and headers for some statuses.
     GatewayHostPrefixes,
+    /// An import into an etcd keyspace can compact in the same entry, so that no watcher reads an incomplete history.
+    CompactingImports,
 }
 
 /// Begins the command that raises a group's version. No machine's command begins with its first byte.
@@ -285,6 +287,7 @@ impl Feature {
             | Feature::EventualDeltas
             | Feature::GatewayHostPrefixes
             | Feature::BoundGrants => Version(7),
+            Feature::CompactingImports => Version(8),
         }
     }
 }
