@@ -165,6 +165,10 @@ pub enum Feature {
     GatewayHostPrefixes,
     /// An import into an etcd keyspace can compact in the same entry, so that no watcher reads an incomplete history.
     CompactingImports,
+    /// Members show routes with placeholders for their secrets, and put the secrets back into a route that is written so.
+    HiddenRouteSecrets,
+    /// A topic's row may name subscribers that have left, and the outbox sets their backlog aside.
+    DepartedSubscribers,
 }
 
 /// Begins the command that raises a group's version. No machine's command begins with its first byte.
@@ -287,7 +291,9 @@ impl Feature {
             | Feature::EventualDeltas
             | Feature::GatewayHostPrefixes
             | Feature::BoundGrants => Version(7),
-            Feature::CompactingImports => Version(8),
+            Feature::CompactingImports | Feature::HiddenRouteSecrets | Feature::DepartedSubscribers => {
+                Version(8)
+            }
         }
     }
 }
