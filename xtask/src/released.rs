@@ -11,11 +11,11 @@ use crate::command::{cargo_program, run, target_dir};
 /// The first release, which serves only etcd.
 pub const FIRST: &str = "d6473f4";
 
-/// The release before the latest, 0.6.0.
-pub const PREVIOUS: &str = "ff719971";
+/// The release before the latest, 0.7.0.
+pub const PREVIOUS: &str = "856c4570";
 
-/// The latest release, 0.7.0.
-pub const LATEST: &str = "856c4570";
+/// The latest release, 0.8.0.
+pub const LATEST: &str = "5a18c4f8";
 
 /// Where a released `althing` is kept.
 pub fn path(commit: &str) -> PathBuf {

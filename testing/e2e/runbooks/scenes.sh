@@ -138,9 +138,9 @@ lose_a_shard() {
 
 # The production cluster on the last release.
 last_release() {
-    local package=althing_0.7.0_amd64.deb
+    local package=althing_0.8.0_amd64.deb
     echo released >"$package"
-    touch althing_0.8.0_amd64.deb
+    touch althing_0.9.0_amd64.deb
     downgrade() {
         dpkg -i "$package"
         for machine in n1 n2 n3; do

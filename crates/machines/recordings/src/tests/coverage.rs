@@ -19,12 +19,7 @@ use crate::players::{Kv, Player, Redis, Znodes, apply};
 use crate::scenarios::{self, Scenario};
 
 /// The commands that no release has. Each must be behind a `Feature`. Empty this when a release is recorded.
-const UNRELEASED: &[&str] = &[
-    "Request::Part(_)",
-    "Request::Assembled(_)",
-    "Request::Reshard(Step::Surrender(_))",
-    "zookeeper_machine::Command::SweepUnused { .. }",
-];
+const UNRELEASED: &[&str] = &[];
 
 /// The applier's own command, which a repair gives to the machines that have counters.
 const FORK: &str = "fork";
