@@ -165,6 +165,10 @@ pub enum Feature {
     GatewayHostPrefixes,
     /// An import into an etcd keyspace can compact in the same entry, so that no watcher reads an incomplete history.
     CompactingImports,
+    /// A cluster record names the fallback of each Redis keyspace, so that one which is cut off is reported.
+    RememberedFallbacks,
+    /// A ZooKeeper keyspace stores the zxid of its last fork, and fires the watches that clients bring from before it.
+    ZooKeeperForks,
     /// Members show routes with placeholders for their secrets, and put the secrets back into a route that is written so.
     HiddenRouteSecrets,
     /// A topic's row may name subscribers that have left, and the outbox sets their backlog aside.
@@ -291,9 +295,11 @@ impl Feature {
             | Feature::EventualDeltas
             | Feature::GatewayHostPrefixes
             | Feature::BoundGrants => Version(7),
-            Feature::CompactingImports | Feature::HiddenRouteSecrets | Feature::DepartedSubscribers => {
-                Version(8)
-            }
+            Feature::CompactingImports
+            | Feature::RememberedFallbacks
+            | Feature::ZooKeeperForks
+            | Feature::HiddenRouteSecrets
+            | Feature::DepartedSubscribers => Version(8),
         }
     }
 }
