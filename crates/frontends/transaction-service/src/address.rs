@@ -147,11 +147,14 @@ impl Address {
             _ if self.has_ca => SslMode::VerifyFull,
             None if self.channel_binding == ChannelBinding::Require => SslMode::Require,
             None if self.certificate_mode == CertificateMode::Require => SslMode::Require,
-            asked => asked.unwrap_or(SslMode::Disable),
+            None if self.kind == Kind::Http => SslMode::Disable,
+            // The default of `psql` and `mysql`.
+            None => SslMode::Prefer,
+            Some(asked) => asked,
         }
     }
 
-    /// Whether it is a database's URL without `sslmode`, so that only CA certificates can turn TLS on.
+    /// Whether it is a database's URL without `sslmode`, so that only CA certificates can make it verify the server.
     pub fn lacks_ssl_mode(&self) -> bool {
         self.kind != Kind::Http && self.asked_ssl_mode.is_none()
     }
@@ -348,7 +351,9 @@ mod tests {
                 "postgresql+psycopg://u:p@h,i/d?target_session_attrs=read-write&sslmode=verify-ca",
                 SslMode::VerifyCa,
             ),
-            ("postgres://u.ref:p@h:6543/d?pgbouncer=true&connect_timeout=15", SslMode::Disable),
+            ("postgres://u.ref:p@h:6543/d?pgbouncer=true&connect_timeout=15", SslMode::Prefer),
+            ("mysql://u:p@h/d?charset=utf8", SslMode::Prefer),
+            ("mysql://u:p@h/d?ssl-mode=DISABLED", SslMode::Disable),
             ("mysql://u:p@h/d?ssl-mode=REQUIRED", SslMode::Require),
             ("mysql://u:p@h/d?ssl={\"rejectUnauthorized\":true}", SslMode::VerifyFull),
             ("jdbc:mysql://h/d?user=u&sslMode=VERIFY_IDENTITY&useSSL=true", SslMode::VerifyFull),

@@ -61,6 +61,31 @@ pub async fn libpqs_demands_of_the_server_are_checked(rig: &mut Rig) -> anyhow::
     Ok(())
 }
 
+/// As `psql` and `mysql` do with the same URL.
+pub async fn a_url_without_options_uses_tls_where_the_server_admits_it(rig: &mut Rig) -> anyhow::Result<()> {
+    rig.mariadb
+        .query(&format!(
+            "CREATE USER sealed IDENTIFIED BY '{PASSWORD}' REQUIRE SSL; GRANT ALL ON bank.* TO sealed"
+        ))
+        .await?;
+    let mariadb = rig.mariadb.url(rig.mariadb.port).replace("app:", "sealed:");
+    add_and_remove(rig, &[&mariadb])?;
+    rig.members
+        .fail(&["resource", "add", "login", &format!("{mariadb}?ssl-mode=DISABLED")], "cannot connect")?;
+
+    let postgres = rig.postgres.url(rig.postgres.port);
+    for (only, refused_mode) in [("hostssl", "disable"), ("hostnossl", "require")] {
+        let rules =
+            format!("host all postgres 127.0.0.1/32 trust\n{only} all app 127.0.0.1/32 scram-sha-256\n");
+        let file = rig.postgres.add_file("hba.conf", rules.as_bytes())?;
+        rig.postgres.restart(&[&format!("--hba_file={file}")]).await?;
+        add_and_remove(rig, &[&postgres])?;
+        let refused = format!("{postgres}?sslmode={refused_mode}");
+        rig.members.fail(&["resource", "add", "login", &refused], "pg_hba.conf")?;
+    }
+    rig.postgres.restart(&[]).await
+}
+
 /// OpenSSL's defaults give a certificate that is marked as a CA, or one of version 1. Both name the host only in their subject.
 pub async fn certificates_from_openssl_work_or_are_explained(rig: &mut Rig) -> anyhow::Result<()> {
     for options in ["-x509", ""] {
@@ -73,7 +98,13 @@ pub async fn certificates_from_openssl_work_or_are_explained(rig: &mut Rig) -> a
         let elsewhere = postgres.replace("127.0.0.1", "[::ffff:127.0.0.1]");
         rig.members
             .fail(&["resource", "add", "login", &elsewhere, "--ca-file", &cert], "not valid for name")?;
-        add_and_remove(rig, &[&format!("{mariadb}?ssl-mode=PREFERRED")])?;
+        // Without verification, only version 1 is beyond the driver. That must not end in plain text unasked.
+        if options.is_empty() {
+            rig.members.fail(&["resource", "add", "login", &mariadb], "ssl-mode=DISABLED")?;
+            add_and_remove(rig, &[&format!("{mariadb}?ssl-mode=DISABLED")])?;
+        } else {
+            add_and_remove(rig, &[&mariadb])?;
+        }
         rig.members.fail(
             &["resource", "add", "login", &mariadb, "--ca-file", &cert],
             "the MySQL driver does not accept",

@@ -202,6 +202,7 @@ async fn traps(rig: &mut Rig, only: &[String]) -> anyhow::Result<()> {
         logins::mariadb_takes_ed25519,
         logins::a_client_certificate_logs_in,
         logins::libpqs_demands_of_the_server_are_checked,
+        logins::a_url_without_options_uses_tls_where_the_server_admits_it,
         logins::certificates_from_openssl_work_or_are_explained,
         lost_commits::a_restored_cluster_leaves_the_choice_to_an_operator,
         lost_commits::old_disks_are_a_fork_and_a_restart_is_none,

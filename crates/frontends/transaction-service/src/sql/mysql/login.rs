@@ -1,6 +1,6 @@
 //! Opens a MySQL or MariaDB session: TLS, then the login. Where the driver cannot do what the server's own client can, the error says so.
 
-use mysql_async::{ClientIdentity, Conn, DriverError, Error, IoError, OptsBuilder, SslOpts};
+use mysql_async::{ClientIdentity, Conn, DriverError, Error, OptsBuilder, SslOpts};
 
 use crate::address::SslMode;
 use crate::participant::BranchError;
@@ -32,7 +32,7 @@ pub async fn connect(endpoint: &Endpoint, options: OptsBuilder) -> Result<Conn, 
             Err(match STRICTER_THAN_OPENSSL.iter().find(|(part, _)| error.to_string().contains(part)) {
                 Some((_, flaw)) => BranchError::unavailable(format_args!(
                     "a certificate {flaw}, which the MySQL driver does not accept; issue a version 3 certificate with a subject \
-                 alternative name and CA:FALSE"
+                 alternative name and CA:FALSE, or choose plain text with ssl-mode=DISABLED"
                 )),
                 None => error.into(),
             })
@@ -57,13 +57,6 @@ async fn negotiate(endpoint: &Endpoint, options: OptsBuilder) -> Result<Conn, Er
         .with_client_identity(pem.map(|pem| ClientIdentity::new(pem.to_vec().into(), pem.to_vec().into())));
     match (with(Some(tls.clone())).await, mode) {
         (Err(Error::Driver(DriverError::NoClientSslFlagFromServer)), SslMode::Prefer) => with(None).await,
-        (Err(Error::Io(error)), SslMode::Prefer) if is_about_certificate(&error) => {
-            tracing::warn!(
-                %error,
-                "the MySQL driver rejects a database's certificate, so under sslmode=prefer this connection is in plain text"
-            );
-            with(None).await
-        }
         // The driver's switch for skipping the name does not recognise rustls's error. So ask for a name that the certificate has.
         (Err(error), SslMode::VerifyCa) => match presented_name(&error.to_string()) {
             Some(name) => with(Some(tls.with_danger_tls_hostname_override(Some(name)))).await,
@@ -71,10 +64,6 @@ async fn negotiate(endpoint: &Endpoint, options: OptsBuilder) -> Result<Conn, Er
         },
         (result, _) => result,
     }
-}
-
-fn is_about_certificate(error: &IoError) -> bool {
-    error.to_string().contains("invalid peer certificate")
 }
 
 fn presented_name(error: &str) -> Option<String> {

@@ -25,16 +25,67 @@ use crate::address::{Address, CertificateMode, ChannelBinding, SslMode};
 use crate::participant::{BranchError, ErrorKind};
 use crate::sql::Endpoint;
 
+/// The SQLSTATE with which `pg_hba.conf` refuses a connection. A wrong password has another one.
+const INVALID_AUTHORIZATION: &str = "28000";
+
+/// Why an attempt gave no session.
+enum AttemptError {
+    /// The server has offered TLS, but the handshake failed, or the server refuses this login over TLS.
+    OverTls(BranchError),
+    Other(BranchError),
+}
+
+impl AttemptError {
+    fn into_cause(self) -> BranchError {
+        let (AttemptError::OverTls(cause) | AttemptError::Other(cause)) = self;
+        cause
+    }
+}
+
+impl<E: Into<BranchError>> From<E> for AttemptError {
+    fn from(error: E) -> AttemptError {
+        AttemptError::Other(error.into())
+    }
+}
+
+/// A connection that is ready for the startup message.
+struct Transport {
+    wire: Wire,
+    is_encrypted: bool,
+    /// The data for channel binding.
+    certificate_hash: Option<Vec<u8>>,
+}
+
 /// Returns the session, and the process id that the other side announced.
 pub async fn open(
     endpoint: &Arc<Endpoint>,
     name: &str,
     addresses: &[SocketAddr],
 ) -> Result<(Wire, i32), BranchError> {
+    let mode = endpoint.address.ssl_mode();
+    match attempt(endpoint, name, addresses, mode).await {
+        // As libpq does. A server can have TLS on, and admit this user only by a `hostnossl` line.
+        Err(AttemptError::OverTls(first)) if mode == SslMode::Prefer => {
+            let second = attempt(endpoint, name, addresses, SslMode::Disable).await;
+            second.map_err(|error| {
+                let error = error.into_cause();
+                BranchError { message: format!("over TLS: {first}; in plain text: {error}"), ..error }
+            })
+        }
+        first => first.map_err(AttemptError::into_cause),
+    }
+}
+
+async fn attempt(
+    endpoint: &Arc<Endpoint>,
+    name: &str,
+    addresses: &[SocketAddr],
+    mode: SslMode,
+) -> Result<(Wire, i32), AttemptError> {
     let address = &endpoint.address;
     let socket = dial::connect_any(addresses).await?;
     let server = socket.peer_addr()?;
-    let (mut wire, certificate_hash) = secure(socket, endpoint, name).await?;
+    let Transport { mut wire, is_encrypted, certificate_hash } = secure(socket, endpoint, name, mode).await?;
     let parameters = [
         ("user", address.user.as_str()),
         ("database", &address.database),
@@ -46,12 +97,13 @@ pub async fn open(
         parameters.into_iter().filter(|(_, value)| !value.is_empty()),
         &mut wire.output,
     )?;
-    log_in(
-        &mut wire,
-        address,
-        certificate_hash.filter(|_| address.channel_binding != ChannelBinding::Disable),
-    )
-    .await?;
+    let binding = certificate_hash.filter(|_| address.channel_binding != ChannelBinding::Disable);
+    match log_in(&mut wire, address, binding).await {
+        Err(error) if is_encrypted && error.sqlstate.as_deref() == Some(INVALID_AUTHORIZATION) => {
+            return Err(AttemptError::OverTls(error));
+        }
+        login => login?,
+    }
     let (mut process_id, mut secret) = (0, 0);
     wire.read_reply(|message| {
         if let Message::BackendKeyData(key) = message {
@@ -63,7 +115,9 @@ pub async fn open(
     let (endpoint, name) = (endpoint.clone(), name.to_owned());
     wire.cancel_key = Some(CancelKey(Box::new(move || {
         Box::pin(async move {
-            let (mut wire, _) = secure(TcpStream::connect(server).await?, &endpoint, &name).await?;
+            let socket = TcpStream::connect(server).await?;
+            let mut wire =
+                secure(socket, &endpoint, &name, mode).await.map_err(AttemptError::into_cause)?.wire;
             frontend::cancel_request(process_id, secret, &mut wire.output);
             Ok(wire.close().await?)
         })
@@ -71,13 +125,12 @@ pub async fn open(
     Ok((wire, process_id))
 }
 
-/// With TLS, also returns the data for channel binding.
 async fn secure(
     mut socket: TcpStream,
     endpoint: &Endpoint,
     name: &str,
-) -> Result<(Wire, Option<Vec<u8>>), BranchError> {
-    let mode = endpoint.address.ssl_mode();
+    mode: SslMode,
+) -> Result<Transport, AttemptError> {
     let check_certificate = |is_sent: bool| match endpoint.address.certificate_mode {
         CertificateMode::Require if !is_sent => Err(BranchError::unavailable(
             "sslcertmode=require needs TLS, a client certificate, and a server that asks for it",
@@ -86,22 +139,27 @@ async fn secure(
     };
     if mode == SslMode::Disable || !offers_tls(&mut socket).await? {
         if mode > SslMode::Prefer {
-            return Err(BranchError::unavailable("the server does not support TLS"));
+            return Err(BranchError::unavailable("the server does not support TLS").into());
         }
         check_certificate(false)?;
-        return Ok((Wire::new(Box::new(socket)), None));
+        return Ok(Transport {
+            wire: Wire::new(Box::new(socket)),
+            is_encrypted: false,
+            certificate_hash: None,
+        });
     }
     let server_name = ServerName::try_from(name.to_owned()).map_err(BranchError::unavailable)?;
     let (connector, own) = connector(endpoint)?;
-    let stream = connector.connect(server_name, socket).await?;
+    let stream =
+        connector.connect(server_name, socket).await.map_err(|error| AttemptError::OverTls(error.into()))?;
     check_certificate(own.is_some_and(|own| own.is_sent.load(Ordering::Relaxed)))?;
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
     if mode >= SslMode::VerifyCa {
         let host = (mode == SslMode::VerifyFull).then_some(name);
         tls::verify_like_libpq(chain, &endpoint.roots, host).map_err(BranchError::unavailable)?;
     }
-    let hash = chain.first().and_then(|leaf| end_point_hash(leaf));
-    Ok((Wire::new(Box::new(stream)), hash))
+    let certificate_hash = chain.first().and_then(|leaf| end_point_hash(leaf));
+    Ok(Transport { wire: Wire::new(Box::new(stream)), is_encrypted: true, certificate_hash })
 }
 
 async fn offers_tls(socket: &mut TcpStream) -> std::io::Result<bool> {
