@@ -327,8 +327,23 @@ fn remove_where(headers: &mut HeaderMap, also: impl Fn(&HeaderName) -> bool) {
     }
 }
 
+/// Removes `name`, and each header that a backend may read as `name`.
+pub(crate) fn remove_every_spelling(headers: &mut HeaderMap, name: &HeaderName) {
+    let is_same = |(one, other): (u8, u8)| {
+        one == other || !(one.is_ascii_alphanumeric() || other.is_ascii_alphanumeric())
+    };
+    let name = name.as_str();
+    let is_spelling = |key: &&HeaderName| {
+        key.as_str().len() == name.len() && key.as_str().bytes().zip(name.bytes()).all(is_same)
+    };
+    let spellings: Vec<HeaderName> = headers.keys().filter(is_spelling).cloned().collect();
+    for spelling in spellings {
+        headers.remove(spelling);
+    }
+}
+
 /// CGI and its heirs read `_` as `-`, and some of them `.` and other signs too.
-pub(crate) fn usual_spelling(name: &HeaderName) -> String {
+fn usual_spelling(name: &HeaderName) -> String {
     name.as_str().replace(is_odd, "-")
 }
 

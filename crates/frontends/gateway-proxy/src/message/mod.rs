@@ -12,7 +12,7 @@ pub(crate) use connection_login::{has_connection_challenge, has_connection_login
 pub(crate) use headers::{
     Peer, Unmodified, WEBSOCKET, asks_to_close, cookies, credentials, elements, essence, has,
     is_event_stream, is_grpc, is_stream, media_type, offered_upgrade, prepare_request, prepare_response,
-    prepare_transparently, request_key, usual_spelling,
+    prepare_transparently, remove_every_spelling, request_key,
 };
 pub(crate) use ids::Ids;
 pub(crate) use refusal::Refusal;

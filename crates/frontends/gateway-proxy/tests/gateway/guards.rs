@@ -176,3 +176,21 @@ async fn no_spelling_of_a_header_that_the_gateway_vouches_for_reaches_a_backend(
     fixture.send("GET", "/", &forged, "").await;
     assert!(backend.last().headers().values().all(|value| value != "forged"));
 }
+
+#[sim_test::test]
+async fn a_header_that_a_route_sets_or_removes_is_removed_in_every_spelling() {
+    let (fixture, backend) = (Fixture::start().await, Backend::named("app").await);
+    fixture.register(backend.port).await;
+    fixture.route(json!({ "request_headers": ["X-Tenant: acme", "X_Admin:"] })).await;
+    let forged = ["x-tenant", "x_tenant", "x.tenant", "x-admin", "x_admin"].map(|name| (name, "forged"));
+    let others = [("x_tenants", "kept"), ("x1tenant", "kept")];
+
+    fixture.send("GET", "/", &[&forged[..], &others].concat(), "").await;
+
+    let request = backend.last();
+    assert!(request.headers().values().all(|value| value != "forged"));
+    assert_eq!(header(request.headers(), "x-tenant"), "acme");
+    for (name, value) in others {
+        assert_eq!(header(request.headers(), name), value);
+    }
+}

@@ -10,7 +10,7 @@ use serving::routes::Pending;
 
 use super::uri::Purpose;
 use super::{MALFORMED, MISCONFIGURED, Next, Step, Walk, redirect};
-use crate::message::{self, Refusal, RequestBody, Spellings, usual_spelling};
+use crate::message::{self, Refusal, RequestBody, Spellings, remove_every_spelling};
 use crate::proxy::content::Content;
 use crate::proxy::context::{Outgoing, Trail};
 use crate::routing::ActiveRoute;
@@ -203,11 +203,8 @@ impl Walk<'_> {
 
 /// Replaces what the client has sent as `auth_headers` with the service's.
 fn take_identity(headers: &mut HeaderMap, auth: &ForwardAuth, answer: &HeaderMap) {
-    let reserved: Vec<String> = auth.headers.iter().map(usual_spelling).collect();
-    let forged: Vec<HeaderName> =
-        headers.keys().filter(|name| reserved.contains(&usual_spelling(name))).cloned().collect();
-    for name in forged {
-        headers.remove(name);
+    for name in &auth.headers {
+        remove_every_spelling(headers, name);
     }
     for (name, value) in answer.iter().filter(|(name, _)| auth.headers.contains(name)) {
         headers.append(name, value.clone());

@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response, Uri, header};
 
 use super::variables::Escaping;
 use super::{MALFORMED, Walk};
-use crate::message::{Refusal, media_type};
+use crate::message::{Refusal, media_type, remove_every_spelling};
 use crate::proxy::content::Content;
 use crate::proxy::context::Outgoing;
 use crate::proxy::gzip::{self, AcceptedCoding, Gzip};
@@ -143,7 +143,11 @@ impl Walk<'_> {
 
 impl RequestEdits {
     pub(in crate::proxy) fn apply(&mut self, request: &mut Outgoing) {
-        replace(&mut request.head.headers, std::mem::take(&mut self.headers));
+        // A backend may read a client's `X_Tenant` as the `X-Tenant` that the route sets or removes.
+        for (name, _) in &self.headers {
+            remove_every_spelling(&mut request.head.headers, name);
+        }
+        append(&mut request.head.headers, std::mem::take(&mut self.headers).into_iter());
         if let Some(uri) = self.uri.take() {
             request.head.uri = uri;
         }
