@@ -6,8 +6,10 @@ use serving::client_port::PortSettings;
 use serving::http::{AllowList, Keepalive};
 
 use super::settings::{Settings, default_of};
+use super::url::Url;
 use report::failure::Failure;
 
+const ADVERTISE: &str = "advertise-client-urls";
 /// etcd's default quota of the state's size, bytes.
 const QUOTA_BYTES_DEFAULT: u64 = 2 << 30;
 /// A request larger than this would not fit a peer's frame, bytes.
@@ -56,11 +58,16 @@ fn port(settings: &Settings) -> Result<PortSettings, Failure> {
     }
     http.keepalive = keepalive(settings)?;
     http.ping_interval_min = settings.duration_at_least("grpc-keepalive-min-time", Duration::ZERO)?;
+    // No other site can have these names, so a browser may use them.
+    let own = match settings.text(ADVERTISE) {
+        "" => Vec::new(),
+        urls => Url::parse_list(urls, &settings.cite(ADVERTISE))?,
+    };
     Ok(PortSettings {
         http,
         certificates_name_users: settings.is_on("client-cert-auth")?,
         origins: AllowList::parse(settings.text("cors")),
-        hosts: AllowList::parse(settings.text("host-whitelist")),
+        hosts: AllowList::parse(settings.text("host-whitelist")).naming(own.iter().map(Url::host)),
     })
 }
 

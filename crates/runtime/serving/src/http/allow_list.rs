@@ -13,6 +13,16 @@ impl AllowList {
         AllowList(names.map(str::to_owned).collect())
     }
 
+    /// Spells `names` out in a list that allows all. Any other list stays as the operator wrote it.
+    #[must_use]
+    pub fn naming<'a>(mut self, names: impl IntoIterator<Item = &'a str>) -> AllowList {
+        if self.allows_all() {
+            self.0.insert("*".to_owned());
+            self.0.extend(names.into_iter().map(str::to_ascii_lowercase));
+        }
+        self
+    }
+
     pub(crate) fn allows_all(&self) -> bool {
         self.0.is_empty() || self.0.contains("*")
     }
@@ -36,5 +46,12 @@ mod tests {
         assert!(AllowList::parse("").allows("x") && AllowList::parse("a,*").allows("x"));
         let some = AllowList::parse("a, b");
         assert!(some.allows("b") && !some.allows("x") && !some.allows(""));
+    }
+
+    #[test]
+    fn naming_neither_widens_nor_narrows_a_list() {
+        let all = AllowList::parse("").naming(["N1"]);
+        assert!(all.names("n1") && all.allows("x"));
+        assert!(!AllowList::parse("a").naming(["n1"]).allows("n1"));
     }
 }

@@ -1,4 +1,4 @@
-//! Keeps other sites' pages from acting through their visitor's browser (cross-site request forgery).
+//! Keeps other sites' pages from acting through their visitor's browser (cross-site request forgery, DNS rebinding).
 //!
 //! CORS only decides who may read a response: a browser sends a form's `POST` from any page, with the visitor's client certificate.
 //! So such requests are recognised by `Sec-Fetch-Site` and `Origin`, which pages cannot forge and other clients do not send.
@@ -19,6 +19,8 @@ use crate::connection::Peer;
 
 /// Never add it to `Access-Control-Allow-Headers`.
 const OWN_PAGE_HEADER: &str = "althing-same-origin";
+/// The dashboard's files. They hold no data, and the page shows why its requests are refused.
+const OWN_PAGE_PATH: &str = "/ui";
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
 sim_hooks::process_local! {
@@ -48,7 +50,8 @@ impl SiteGuard<'_> {
                 None => Err(foreign_rejection(request)),
             };
         }
-        if !request.method().is_safe() && self.may_be_rebound(request) {
+        let is_from_page = is_from_browser(request) || request.headers().contains_key(header::ORIGIN);
+        if is_from_page && self.may_be_rebound(request) && !is_own_page(request) {
             return Err(rebound_rejection(request));
         }
         Ok(())
@@ -58,19 +61,19 @@ impl SiteGuard<'_> {
     /// visitor's client certificate as a login.
     ///
     /// # Errors
-    /// The request is a `POST` or opens a websocket, and comes from a site that `--cors` leaves out, or may do so.
+    /// The request is a `POST` or opens a websocket, and comes from a site that `--cors` leaves out. Or it may come from a rebound name.
     pub fn check_etcd<B>(&self, request: &mut Request<B>) -> Result<(), Rejection> {
         // Some websocket libraries make up an origin.
         if !is_from_browser(request) {
             return Ok(());
         }
         let is_call = request.method() == Method::POST || request.headers().contains_key(header::UPGRADE);
-        let is_guarded = is_call && !self.origins.names("*");
+        let is_guarded = !self.origins.names("*");
         if !self.is_foreign(request) {
             let is_refused = is_guarded && self.may_be_rebound(request);
             return if is_refused { Err(rebound_rejection(request)) } else { Ok(()) };
         }
-        if is_guarded {
+        if is_guarded && is_call {
             return Err(foreign_rejection(request));
         }
         if let Some(peer) = request.extensions_mut().get_mut::<Peer>() {
@@ -112,18 +115,17 @@ impl SiteGuard<'_> {
     /// Whether a page calls by a name that may be its own site's, made to resolve to this server (DNS rebinding). Such a page has
     /// no token, and would fail the TLS handshake.
     fn may_be_rebound<B>(&self, request: &Request<B>) -> bool {
-        let Some(origin) = text(request, header::ORIGIN.as_str()) else { return false };
         let is_secure = request.extensions().get::<Peer>().is_some_and(|peer| peer.is_secure);
-        if is_secure || self.has_authentication || self.origins.names(origin) {
+        if is_secure || self.has_authentication || self.is_known(host(request.uri(), request.headers())) {
             return false;
         }
-        !self.is_known(host(request.uri(), request.headers()))
+        !self.origins.names(&page_origin(request))
     }
 
     /// Whether no other site can have this name.
     fn is_known(&self, host: &str) -> bool {
         let is_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-        is_address || host == "localhost" || self.hosts.names(host)
+        is_address || host == "localhost" || host.ends_with(".localhost") || self.hosts.names(host)
     }
 }
 
@@ -137,9 +139,33 @@ fn is_followed_link<B>(request: &Request<B>) -> bool {
     request.method() == Method::GET && text(request, "sec-fetch-dest") == Some("document")
 }
 
+fn is_own_page<B>(request: &Request<B>) -> bool {
+    let rest = request.uri().path().strip_prefix(OWN_PAGE_PATH);
+    request.method().is_safe() && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// The origin of the page that has sent a request in plain text. A page that reads from its own origin does not name it.
+fn page_origin<B>(request: &Request<B>) -> String {
+    match text(request, header::ORIGIN.as_str()) {
+        Some(origin) => origin.to_owned(),
+        None => format!("http://{}", authority(request.uri(), request.headers())),
+    }
+}
+
 fn is_from_browser<B>(request: &Request<B>) -> bool {
-    text(request, "sec-fetch-site").is_some()
-        || text(request, header::USER_AGENT.as_str()).is_some_and(|agent| agent.starts_with("Mozilla/"))
+    if text(request, "sec-fetch-site").is_some() {
+        return true;
+    }
+    let agent = text(request, header::USER_AGENT.as_str()).unwrap_or_default();
+    if agent.starts_with("Mozilla/") && !agent.contains("PowerShell/") {
+        return true;
+    }
+    // In Firefox a page can change `User-Agent`, but no page can remove `Accept-Language`. Node.js and Deno send that header too. They
+    // differ by headers that a page cannot set, and that a browser sends only together with `Sec-Fetch-Site`.
+    let is_node = text(request, "sec-fetch-mode").is_some();
+    let is_deno =
+        text(request, header::ACCEPT_ENCODING.as_str()).is_some_and(|codings| codings.contains("br"));
+    request.headers().contains_key(header::ACCEPT_LANGUAGE) && !is_node && !is_deno
 }
 
 fn foreign_rejection<B>(request: &Request<B>) -> Rejection {
@@ -148,9 +174,12 @@ fn foreign_rejection<B>(request: &Request<B>) -> Rejection {
 }
 
 fn rebound_rejection<B>(request: &Request<B>) -> Rejection {
-    let text = "without TLS or authentication, a page may write here only by an IP address, localhost, \
-                or a name in --host-whitelist\n";
-    reject(request, text.to_owned())
+    let text = format!(
+        "without TLS or authentication, a browser is served only by an IP address, localhost or this member's own name; \
+         if {0} is yours, start the members with --cors {0}\n",
+        page_origin(request)
+    );
+    reject(request, text)
 }
 
 /// A browser may hide the answer from its user, so it is logged too.
@@ -216,6 +245,41 @@ mod tests {
         assert!(guard.check(&rebound).is_err());
         assert!(SiteGuard { hosts: &listed, ..guard }.check(&rebound).is_ok());
         assert!(SiteGuard { has_authentication: true, ..guard }.check(&rebound).is_ok());
+    }
+
+    #[test]
+    fn a_browser_reads_nothing_by_an_unlisted_name_but_a_program_does() {
+        let unset = AllowList::default();
+        let guard = SiteGuard { origins: &unset, hosts: &unset, has_authentication: false };
+        let read = |headers: &[_]| request("GET", &[&[("host", "other.test:2379")], headers].concat());
+        let (language, gzip) = (("accept-language", "*"), ("accept-encoding", "gzip, deflate"));
+        let disguised = [("user-agent", "node"), language, gzip];
+        for page in [&[BROWSER][..], &[("sec-fetch-site", "same-origin")], &disguised] {
+            assert!(guard.check(&read(page)).unwrap_err().text.contains("--cors http://other.test:2379"));
+            assert!(guard.check_etcd(&mut read(page)).is_err());
+        }
+        let node = [("user-agent", "node"), language, gzip, ("sec-fetch-mode", "cors")];
+        let deno = [("user-agent", "Deno/2.1"), language, ("accept-encoding", "gzip,br")];
+        let powershell = [("user-agent", "Mozilla/5.0 (Windows NT 10.0) PowerShell/7.4")];
+        for program in [&[("user-agent", "curl/8")][..], &node, &deno, &powershell] {
+            assert!(guard.check(&read(program)).is_ok() && guard.check_etcd(&mut read(program)).is_ok());
+        }
+    }
+
+    #[test]
+    fn a_browser_reads_by_a_name_that_is_ours_and_always_gets_the_dashboards_files() {
+        let unset = AllowList::default();
+        let guard = SiteGuard { origins: &unset, hosts: &unset, has_authentication: false };
+        let mut read = request("GET", &[("host", "n1.test:2379"), BROWSER]);
+        let (origins, hosts) =
+            (AllowList::parse("http://n1.test:2379"), AllowList::default().naming(["n1.test"]));
+        assert!(SiteGuard { origins: &origins, ..guard }.check(&read).is_ok());
+        assert!(SiteGuard { hosts: &hosts, ..guard }.check(&read).is_ok());
+        for (path, is_served) in [("/ui", true), ("/ui/app.js", true), ("/uix", false), ("/v1/kv/ui", false)]
+        {
+            *read.uri_mut() = path.parse().unwrap();
+            assert_eq!(guard.check(&read).is_ok(), is_served, "{path}");
+        }
     }
 
     #[test]
