@@ -173,6 +173,12 @@ pub enum Feature {
     HiddenRouteSecrets,
     /// A topic's row may name subscribers that have left, and the outbox sets their backlog aside.
     DepartedSubscribers,
+    /// Members store a grant of etcd's API for the keyspace that it was sent to, and show and revoke it there.
+    GrantsNameKeyspace,
+    /// A cluster record lists the login tokens whose users have logged out, and every member refuses them.
+    Logouts,
+    /// Members send each other conditions with their restricted names, and remove those for each reader.
+    RestrictedConditions,
 }
 
 /// Begins the command that raises a group's version. No machine's command begins with its first byte.
@@ -295,7 +301,10 @@ impl Feature {
             | Feature::EventualDeltas
             | Feature::GatewayHostPrefixes
             | Feature::BoundGrants => Version(7),
-            Feature::CompactingImports
+            Feature::GrantsNameKeyspace
+            | Feature::Logouts
+            | Feature::RestrictedConditions
+            | Feature::CompactingImports
             | Feature::RememberedFallbacks
             | Feature::ZooKeeperForks
             | Feature::HiddenRouteSecrets
