@@ -231,7 +231,7 @@ pub fn refuse_ignored_limits(matches: &ArgMatches) -> Result<(), Failure> {
             "members",
             "add" | "replace" | "remove" | "promote" | "update" | "drain" | "undrain" | "maintenance",
         )
-        | ("fork", "resume")
+        | ("fork", "resume" | "promote")
         | ("upgrade", "finalize")
         | ("mirror", "start" | "promote" | "forget")
         | ("repair-quorum", _)

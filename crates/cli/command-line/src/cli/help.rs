@@ -39,7 +39,7 @@ const JOBS: &[(&str, &[&str])] = &[
     ("Check before a restart", &["members can-stop NAME --wait 10m"]),
     ("Change a setting", &["init --set KEY=VALUE", "deploy --restart"]),
     ("Replace a dead member", &["members replace NAME --peer-urls URL"]),
-    ("Take a backup", &["snapshot save --all DIR"]),
+    ("Take a backup", &["snapshot save FILE"]),
     ("Point-in-time recovery", &["snapshot events SOURCE", "snapshot restore SOURCE --at TIME"]),
     ("Fail over to a mirror", &["mirror promote"]),
 ];

@@ -6,12 +6,12 @@ use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Command, Error};
 
-/// They are not aliases, because the commands need a choice: `snapshot save` alone saves only one keyspace.
+/// They are not aliases, because each word has several meanings.
 const HINTS: [(&str, &[&str]); 3] = [
     (
         "backup",
         &[
-            "to back up every keyspace: althing snapshot save --all DIR",
+            "to back up every keyspace: althing snapshot save FILE",
             "to list the backups of a destination: althing snapshot list DESTINATION",
         ],
     ),
