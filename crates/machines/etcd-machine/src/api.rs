@@ -280,6 +280,9 @@ pub struct ImportRequest {
     pub changes: Vec<ImportedChange>,
     /// The revision to stand at afterwards: the last change's, or a later one.
     pub revision: Revision,
+    /// The history below this revision is incomplete, and is compacted by the same entry. So a watcher that needs it is cancelled, and
+    /// never reads past the gaps. 0 compacts nothing; more needs `Feature::CompactingImports`.
+    pub compacted: Revision,
 }
 
 /// A member of the cluster, as clients see it.

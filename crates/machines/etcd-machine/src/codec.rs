@@ -33,6 +33,7 @@ const CLUSTER: u8 = 13;
 const BRANCH: u8 = 14;
 const LEASE_CHECKPOINT: u8 = 15;
 const LEASED_TXN: u8 = 16;
+const COMPACTING_IMPORT: u8 = 17;
 
 types::wire_fields! {
     NewLease { id, ttl_seconds, keep_end_after }
@@ -128,7 +129,8 @@ pub(crate) fn decode_command(tag: u8, input: &mut Reader) -> Result<Command, Wir
         CLUSTER => Command::Cluster(ClusterChange::decode(input)?),
         BRANCH => Command::Branch(BranchCommand::decode(input)?),
         LEASED_TXN => Command::LeasedTxn(decode_leased_txn(input)?),
-        IMPORT => Command::Import(decode_import(input)?),
+        IMPORT => Command::Import(decode_import(0, input)?),
+        COMPACTING_IMPORT => Command::Import(decode_import(signed(input)?, input)?),
         ALARM => Command::Alarm { alarm: Alarm::decode(input)?, is_raised: bool::decode(input)? },
         tag => return Err(WireError::Tag { what: "command", tag }),
     })
@@ -162,7 +164,12 @@ impl Wire for Member {
 }
 
 fn encode_import(import: &ImportRequest, out: &mut Vec<u8>) {
-    out.push(IMPORT);
+    if import.compacted == 0 {
+        out.push(IMPORT);
+    } else {
+        out.push(COMPACTING_IMPORT);
+        put_signed(out, import.compacted);
+    }
     put_signed(out, import.revision);
     put_unsigned(out, import.changes.len() as u64);
     for ImportedChange { kind, kv } in &import.changes {
@@ -178,7 +185,7 @@ fn encode_import(import: &ImportRequest, out: &mut Vec<u8>) {
     }
 }
 
-fn decode_import(input: &mut Reader) -> Result<ImportRequest, WireError> {
+fn decode_import(compacted: i64, input: &mut Reader) -> Result<ImportRequest, WireError> {
     let revision = signed(input)?;
     let changes = list(input, |input| {
         let kind = at_position(&EVENT_KINDS, "event", input)?;
@@ -191,7 +198,7 @@ fn decode_import(input: &mut Reader) -> Result<ImportRequest, WireError> {
         }
         Ok(ImportedChange { kind, kv })
     })?;
-    Ok(ImportRequest { changes, revision })
+    Ok(ImportRequest { changes, revision, compacted })
 }
 
 fn encode_put(put: &PutRequest, out: &mut Vec<u8>) {

@@ -148,6 +148,9 @@ impl Group {
             Command::Auth(AuthChange::Credential { .. }) => self.meta.active.has(Feature::Credentials),
             Command::Auth(AuthChange::Acl(_)) => self.meta.active.has(Feature::AclUsers),
             Command::LeasedTxn(_) => self.meta.active.has(Feature::LeasedTransactions),
+            Command::Import(import) if import.compacted != 0 => {
+                self.meta.active.has(Feature::CompactingImports)
+            }
             Command::Branch(BranchCommand::Commit(_)) => self.meta.active.has(Feature::ShortCommits),
             Command::LeaseCheckpoint { .. } => self.meta.active.has(Feature::LeaseCheckpoints),
             Command::Cluster(ClusterChange::SetCatalogRows { .. }) => {
@@ -209,10 +212,17 @@ impl Group {
     }
 
     /// Revisions that the other store had and this one is not told of were compacted there.
-    fn import(&mut self, ImportRequest { changes, revision }: ImportRequest) -> Fallible<Response> {
+    fn import(
+        &mut self,
+        ImportRequest { changes, revision, compacted }: ImportRequest,
+    ) -> Fallible<Response> {
         let first = changes.first().map_or(revision, |change| change.kv.mod_revision);
         if first <= self.meta.revision {
             return Ok(Err(KvError::RevisionExists));
+        }
+        if compacted > 0 {
+            // A live watcher would get the events without the gaps between them. Now it must read history, and finds it compacted.
+            self.omit_events();
         }
         let mut changes = changes.into_iter().peekable();
         while let Some(next) = changes.peek().map(|change| change.kv.mod_revision) {
@@ -233,8 +243,16 @@ impl Group {
                 self.output.events.push(RevisionEvents { revision, events: Vec::new() });
             }
         }
+        if compacted > 0 {
+            self.compact(compacted).ok(); // or it is compacted already
+        }
         self.raise_term()?;
         Ok(Ok(Response::Import))
+    }
+
+    /// Subscribers get none of this batch's events, and read them from history.
+    pub(crate) fn omit_events(&mut self) {
+        (self.output.events, self.output.events_omitted, self.event_bytes_left) = (Vec::new(), true, None);
     }
 
     /// A cluster that takes over another's keys may have its id too, and clients such as Patroni refuse a term below the last that they

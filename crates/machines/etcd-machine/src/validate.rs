@@ -112,7 +112,7 @@ fn validate_prepare(Prepare { id, reads, writes, .. }: &Prepare, ops_max: usize)
         .try_for_each(|key| validate_keys(key, &[]))
 }
 
-fn validate_import(ImportRequest { changes, revision }: &ImportRequest) -> Result<(), KvError> {
+fn validate_import(ImportRequest { changes, revision, compacted }: &ImportRequest) -> Result<(), KvError> {
     let mut keys = BTreeSet::new();
     let mut last = 0;
     for change in changes {
@@ -128,7 +128,7 @@ fn validate_import(ImportRequest { changes, revision }: &ImportRequest) -> Resul
         }
         last = kv.mod_revision;
     }
-    if *revision < last || *revision > IMPORTED_REVISION_MAX {
+    if *revision < last || *revision > IMPORTED_REVISION_MAX || !(0..=*revision).contains(compacted) {
         return Err(KvError::SenselessHistory);
     }
     Ok(())

@@ -209,7 +209,7 @@ impl Handle {
             return Ok(Ok(()));
         }
         let raise =
-            etcd_machine::Command::Import(etcd_machine::ImportRequest { changes: Vec::new(), revision });
+            etcd_machine::Command::Import(etcd_machine::ImportRequest { revision, ..Default::default() });
         Ok(match Box::pin(self.propose(raise.by(etcd_machine::Caller::Server), timeout)).await?.result {
             Ok(_) | Err(etcd_machine::KvError::RevisionExists) => Ok(()),
             Err(refusal) => Err(refusal),

@@ -124,7 +124,7 @@ impl Group {
         take_copied_auth(&mut self.store)?;
         self.store.put(META, Bytes::from_static(COPY_KEY), Bytes::new());
         (self.meta, self.locks, self.lock_changes) = (emptied(&self.meta), Default::default(), Vec::new());
-        (self.output.events, self.output.events_omitted, self.event_bytes_left) = (Vec::new(), true, None);
+        self.omit_events();
         Ok(())
     }
 

@@ -9,7 +9,7 @@ use crate::harness::{Harness, range};
 fn everything(store: &Harness) -> ImportRequest {
     let backup = store.reader.backup().unwrap();
     let changes = backup.changes().unwrap().map(|change| change.unwrap().1).collect();
-    ImportRequest { changes, revision: backup.revision() }
+    ImportRequest { changes, revision: backup.revision(), compacted: 0 }
 }
 
 #[test]

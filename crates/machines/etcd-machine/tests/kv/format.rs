@@ -105,8 +105,11 @@ fn commands_keep_their_bytes() {
     };
     let gone = KeyValue { key: bytes("b"), mod_revision: 7, ..KeyValue::default() };
     let changes = [(EventKind::Put, kv), (EventKind::Delete, gone)];
-    let import =
-        ImportRequest { changes: changes.map(|(kind, kv)| ImportedChange { kind, kv }).into(), revision: 9 };
+    let import = ImportRequest {
+        changes: changes.map(|(kind, kv)| ImportedChange { kind, kv }).into(),
+        revision: 9,
+        compacted: 0,
+    };
     let commands = [
         (Command::Put(PutRequest { lease: 300, prev_kv: true, ..put("k", "v") }), "0109016b0176d804"),
         (Command::DeleteRange(delete("k", "")), "0201016b"),
@@ -122,6 +125,7 @@ fn commands_keep_their_bytes() {
         ),
         (Command::Auth(AuthChange::Disable), "0902"),
         (Command::Import(import), "0a12020001610c0a040e01760101620e"),
+        (Command::Import(ImportRequest { changes: Vec::new(), revision: 9, compacted: 8 }), "11101200"),
         (
             Command::Alarm { alarm: Alarm { kind: AlarmKind::Corrupt, member: 5 }, is_raised: true },
             "0b01050000000000000001",

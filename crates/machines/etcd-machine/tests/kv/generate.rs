@@ -60,7 +60,7 @@ impl Generator {
             }
             last = mod_revision;
         }
-        ImportRequest { changes, revision: last }
+        ImportRequest { changes, revision: last, compacted: 0 }
     }
 
     fn pair(&mut self, kv: KeyValue) -> KeyValue {

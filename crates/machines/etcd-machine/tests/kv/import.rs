@@ -1,8 +1,11 @@
 //! History from elsewhere: written as it was there, or not at all.
 
 use etcd_machine::*;
+use state_machine::Version;
+use types::Wire;
 
 use crate::harness::{Harness, bytes, range};
+use crate::observed::Replica;
 
 fn put(key: &str, value: &str, (create, modified, version): (Revision, Revision, i64)) -> ImportedChange {
     let kv = KeyValue {
@@ -22,7 +25,7 @@ fn delete(key: &str, mod_revision: Revision) -> ImportedChange {
 }
 
 fn import(changes: Vec<ImportedChange>, revision: Revision) -> Command {
-    Command::Import(ImportRequest { changes, revision })
+    Command::Import(ImportRequest { changes, revision, compacted: 0 })
 }
 
 #[test]
@@ -38,6 +41,24 @@ fn the_past_can_be_read_as_if_it_had_happened_here() {
     assert_eq!(told, [(40, 1), (50, 1), (60, 1), (70, 0)]);
     assert_eq!(store.put("a", "ours"), 71);
     assert_eq!(store.get("a").unwrap().version, 11);
+}
+
+#[test]
+fn an_import_that_compacts_shows_no_watcher_the_history_below() {
+    let changes = vec![put("a", "old", (3, 40, 9)), put("a", "new", (3, 50, 10))];
+    let compacting =
+        |compacted| Command::Import(ImportRequest { changes: changes.clone(), revision: 70, compacted });
+    assert_eq!(Replica::new(Version(7)).run(compacting(45)), Err(KvError::Undecodable));
+
+    let mut replica = Replica::new(Version::SUPPORTED);
+    for senseless in [-1, 71] {
+        assert_eq!(replica.run(compacting(senseless)), Err(KvError::SenselessHistory));
+    }
+    let output = replica.append(vec![compacting(45).to_bytes()]).unwrap();
+    assert_eq!((output.events.len(), output.events_omitted, output.compacted), (0, true, Some(45)));
+    let events_from = |from| replica.kv.reader().events(b"a", b"", from, 70, usize::MAX);
+    assert!(matches!(events_from(44), Err(EventsError::Compacted { compacted: 45, .. })));
+    assert_eq!(events_from(45).unwrap().events.len(), 1);
 }
 
 #[test]

@@ -112,7 +112,7 @@ fn nothing_is_stored_in_the_new_layout_before_the_version_is_raised() {
 
 #[test]
 fn an_import_raises_the_term_once_and_for_every_replica() {
-    let import = |revision| Command::Import(ImportRequest { changes: Vec::new(), revision });
+    let import = |revision| Command::Import(ImportRequest { changes: Vec::new(), revision, compacted: 0 });
     let mut replica = Replica::new(OLD);
     replica.run(import(5)).unwrap();
     replica.raise(Version::SUPPORTED);

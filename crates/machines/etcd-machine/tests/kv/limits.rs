@@ -75,7 +75,7 @@ impl Extremes {
         let (key, revision, version, lease) = (self.key(), self.number(), self.number(), self.number());
         let kv =
             KeyValue { key, create_revision: 1, mod_revision: revision, version, lease, value: self.key() };
-        ImportRequest { changes: vec![ImportedChange { kind: EventKind::Put, kv }], revision }
+        ImportRequest { changes: vec![ImportedChange { kind: EventKind::Put, kv }], revision, compacted: 0 }
     }
 
     fn auth_change(&mut self) -> AuthChange {

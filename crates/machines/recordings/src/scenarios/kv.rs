@@ -365,8 +365,11 @@ fn import() -> Scenario {
         change(EventKind::Delete, "b", 8, 0),
     ];
     for _ in 0..2 {
-        log.run(&Command::Import(ImportRequest { changes: changes.clone(), revision: 9 }).by(Caller::Server));
+        let import = ImportRequest { changes: changes.clone(), revision: 9, compacted: 0 };
+        log.run(&Command::Import(import).by(Caller::Server));
     }
     log.run(&Command::LeaseRevoke { id: 7 }.into());
+    let raise = ImportRequest { changes: Vec::new(), revision: 20, compacted: 20 };
+    log.run(&Command::Import(raise).by(Caller::Server));
     log.scenario
 }

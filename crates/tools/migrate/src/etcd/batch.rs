@@ -60,7 +60,7 @@ pub(super) fn of_revision(revision: i64, mut events: Vec<Event>) -> ImportReques
         events.retain(|event| seen.insert(event.kv.as_ref().map(|kv| kv.key.clone())));
         events.reverse();
     }
-    ImportRequest { events, revision }
+    ImportRequest { events, revision, compacted: 0 }
 }
 
 pub(super) fn revision_of(event: &Event) -> i64 {

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The deletes of the middle part are inferred from the keys that the target has and the snapshot lacks. Their revisions
-//! are made up; the compaction that ends the copy hides them.
+//! are made up. Each entry that writes a piece of that part also compacts it, so no watcher takes it for the whole history.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -58,7 +58,7 @@ async fn write(
         next.revision > start
     });
     for batch in Batches::new(merged(history, deletes)) {
-        target.write(batch?).await?;
+        target.write_compacted(batch?, snapshot.summary.compacted).await?;
     }
     bar.finish_and_clear();
     target.compact(snapshot.summary.compacted).await
@@ -86,7 +86,7 @@ async fn check_resumable(snapshot: &Snapshot, target: &Target) -> Result<(), Fai
 async fn deleted_keys(snapshot: &Snapshot, target: &Target) -> Result<Vec<Bytes>, Failure> {
     let mut mentioned = HashSet::new();
     for next in snapshot.revisions()? {
-        let ImportRequest { events, revision } = next?;
+        let ImportRequest { events, revision, .. } = next?;
         if revision > snapshot.summary.compacted {
             break;
         }
@@ -101,6 +101,7 @@ fn spread(keys: &[Bytes], after: i64, upto: i64) -> VecDeque<ImportRequest> {
     let deletes = |(keys, revision): (&[Bytes], i64)| ImportRequest {
         events: keys.iter().map(|key| delete_event(key.clone(), revision)).collect(),
         revision,
+        compacted: 0,
     };
     keys.chunks(per_revision).zip(after + 1..).map(deletes).collect()
 }

@@ -47,7 +47,7 @@ pub(super) type Digest = [u8; 16];
 pub(super) struct Snapshot {
     /// What messages call it.
     name: String,
-    database: Database,
+    pub(super) database: Database,
     pub summary: Summary,
     pub leases: Vec<Lease>,
     pub auth: Auth,
@@ -220,7 +220,7 @@ impl Snapshot {
             had_room
         };
         for revision in self.revisions_with(fits)? {
-            let ImportRequest { events, revision } = revision?;
+            let ImportRequest { events, revision, .. } = revision?;
             let is_oversized = bytes.take() > REVISION_BYTES_MAX;
             // Every revision of etcd changes a key. Without a digest, a gap is the only trace of a lost row.
             let expected = summary.revision.max(summary.compacted).max(EMPTY_REVISION).saturating_add(1);
@@ -229,7 +229,9 @@ impl Snapshot {
             }
             summary.changes += events.len() as u64 + skipped.take();
             summary.revision = revision;
-            if is_oversized || (ImportRequest { events, revision }).encoded_len() > REVISION_BYTES_MAX {
+            if is_oversized
+                || (ImportRequest { events, revision, compacted: 0 }).encoded_len() > REVISION_BYTES_MAX
+            {
                 oversized = revision;
             }
         }
@@ -277,7 +279,7 @@ impl Snapshot {
         self.value(bucket, key)?.map(|value| value.first_chunk().copied().ok_or_else(short)).transpose()
     }
 
-    fn value(&self, bucket: &str, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>, Failure> {
+    pub(super) fn value(&self, bucket: &str, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>, Failure> {
         for row in self.checked(self.database.bucket(bucket))? {
             let (found, value) = self.checked(row)?;
             if found == key.as_ref() {
@@ -287,7 +289,7 @@ impl Snapshot {
         Ok(None)
     }
 
-    fn checked<T>(&self, result: Result<T, BboltError>) -> Result<T, Failure> {
+    pub(super) fn checked<T>(&self, result: Result<T, BboltError>) -> Result<T, Failure> {
         result.map_err(|error| invalid(&self.name, with_sources(&error)))
     }
 }

@@ -9,6 +9,7 @@ use etcd_proto::mvccpb::KeyValue;
 use prost::Message;
 use restore::remote::{Remote, concurrently, count_all, failure, is_compacted, probe, unless_exists};
 use restore::{Session, Users};
+use sim_hooks::planted;
 use tonic::Status;
 
 use super::snapshot::{EMPTY_REVISION, Summary};
@@ -108,6 +109,22 @@ impl Target {
         Ok(())
     }
 
+    /// Writes a batch of a history that is incomplete below `compacted`. The same entry compacts what it adds to that part, which
+    /// cancels the watchers that would read it.
+    ///
+    /// End with [`compact`](Target::compact), because a keyspace below cluster version 8 only writes the batch.
+    pub(super) async fn write_compacted(
+        &mut self,
+        mut batch: ImportRequest,
+        compacted: i64,
+    ) -> Result<(), Failure> {
+        if self.revision() < compacted {
+            batch.compacted = compacted.min(batch.revision);
+        }
+        planted!(RestoreCompactsLater => batch.compacted = 0);
+        self.write(batch).await
+    }
+
     /// Compacts, unless that has been done.
     pub(super) async fn compact(&mut self, revision: i64) -> Result<(), Failure> {
         if revision <= self.written.compacted {
@@ -124,7 +141,7 @@ impl Target {
     /// Goes on at `revision`, and compacts there, so that every watcher lists its keys again.
     pub(super) async fn skip_to(&mut self, revision: i64) -> Result<(), Failure> {
         if revision > self.revision() {
-            self.write(ImportRequest { events: Vec::new(), revision }).await?;
+            self.write_compacted(ImportRequest { revision, ..ImportRequest::default() }, revision).await?;
         }
         self.compact(revision).await
     }

@@ -7,6 +7,9 @@ pub struct ImportRequest {
     /// The revision to stand at afterwards: the last event's, or a later one.
     #[prost(int64, tag = "2")]
     pub revision: i64,
+    /// The history below this revision is incomplete, and is compacted in the same step. It is ignored below cluster version 8.
+    #[prost(int64, tag = "3")]
+    pub compacted: i64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ImportResponse {
