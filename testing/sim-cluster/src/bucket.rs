@@ -1,15 +1,14 @@
 //! The cluster archives to S3 through its faults. Afterwards the key changes. For an even seed the bucket then expires old objects and is
-//! locked, and for an odd one its narrow link fails.
+//! locked, and for an odd one its narrow link fails. No request may break one of Amazon's rules.
 
-mod server;
-
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, TcpListener};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use bucket_model::Bucket;
 use cluster::Cluster;
 use cluster::wait::{eventually, eventually_within};
 use sim_kernel::random::millis_between;
@@ -17,18 +16,14 @@ use types::Rng;
 use types::sync::lock;
 use workloads::catch_up::{CatchUp, archive_lag};
 
-use self::server::Bucket;
 use crate::site::Site;
 use crate::{journal, processes};
-
-/// The environment of the members and the commands.
-pub const VARIABLES: [(&str, &str); 2] =
-    [("AWS_ENDPOINT_URL", ENDPOINT), ("AWS_SHARED_CREDENTIALS_FILE", CREDENTIALS)];
 
 const STORE_IP: Ipv4Addr = Ipv4Addr::new(10, 0, 3, 1);
 const ENDPOINT: &str = "http://10.0.3.1:9000";
 const LOCATION: &str = "s3://b/cluster";
 const CREDENTIALS: &str = "credentials";
+const SECRET: &str = "simulated";
 const INTERVAL: Duration = Duration::from_secs(4);
 const SHORT_RETENTION: Duration = Duration::from_secs(24);
 /// No base is due during the outage, so only entries cross the link.
@@ -47,6 +42,20 @@ struct Run<'a> {
     bucket: &'a Mutex<Bucket>,
 }
 
+/// The environment of the members and the commands.
+pub fn variables(seed: u64) -> Vec<(&'static str, &'static str)> {
+    let mut variables = vec![("AWS_ENDPOINT_URL", ENDPOINT), ("AWS_SHARED_CREDENTIALS_FILE", CREDENTIALS)];
+    if uses_sha256(seed) {
+        variables.push(("AWS_CHECKSUM_ALGORITHM", "sha256"));
+    }
+    variables
+}
+
+/// Half of the even seeds, and half of the odd ones, upload as to Amazon. The others have a store that takes only MD5.
+fn uses_sha256(seed: u64) -> bool {
+    (seed / 2).is_multiple_of(2)
+}
+
 pub fn flags(seed: u64) -> Vec<String> {
     let retention = if seed.is_multiple_of(2) { SHORT_RETENTION } else { LONG_RETENTION };
     vec![
@@ -59,10 +68,14 @@ pub fn flags(seed: u64) -> Vec<String> {
 
 impl Store {
     pub fn start(site: &mut Site) -> anyhow::Result<Store> {
-        let store = Store { bucket: Arc::default(), is_down: Arc::default() };
+        let mut bucket = Bucket::with_key("", SECRET);
+        bucket.lacks_sha256 = !uses_sha256(site.setup.seed);
+        let store = Store { bucket: Arc::new(Mutex::new(bucket)), is_down: Arc::default() };
         let served = store.bucket.clone();
-        processes::machine(STORE_IP)
-            .spawn(move || server::serve(ENDPOINT.trim_start_matches("http://"), &served).map_or(1, |()| 0));
+        processes::machine(STORE_IP).spawn(move || {
+            let listener = TcpListener::bind(ENDPOINT.trim_start_matches("http://"));
+            listener.and_then(|listener| bucket_model::serve(&listener, &served)).map_or(1, |()| 0)
+        });
         let is_down = store.is_down.clone();
         let latency = millis_between(&mut site.rng, 1, 30);
         let between_members = site.delays();
@@ -76,6 +89,19 @@ impl Store {
 
     /// All workloads must have ended, and authentication must be off.
     pub fn check(&self, site: &mut Site) -> anyhow::Result<()> {
+        let outcome = self.check_archive(site);
+        // A broken rule explains whatever else has failed.
+        let violations = lock(&self.bucket).violations.clone();
+        ensure!(
+            violations.is_empty(),
+            "the bucket has refused {} requests: {}",
+            violations.len(),
+            violations[0]
+        );
+        outcome
+    }
+
+    fn check_archive(&self, site: &mut Site) -> anyhow::Result<()> {
         let run = Run { cluster: &site.cluster, bucket: &self.bucket };
         eventually(|| run.cluster.admin().run("put setting written-once"))?;
         eventually(|| run.is_current())?;
@@ -91,7 +117,7 @@ impl Store {
 fn set_key(bucket: &Mutex<Bucket>, id: &str) -> anyhow::Result<()> {
     std::fs::write(
         CREDENTIALS,
-        format!("[default]\naws_access_key_id={id}\naws_secret_access_key=simulated\n"),
+        format!("[default]\naws_access_key_id={id}\naws_secret_access_key={SECRET}\n"),
     )?;
     lock(bucket).key_id = id.to_owned();
     Ok(())

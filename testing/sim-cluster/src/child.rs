@@ -101,7 +101,7 @@ impl Job {
         // Huge pages and a larger cache of freed blocks make the allocator faster.
         command.env("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1:glibc.malloc.tcache_count=64");
         command.envs(std::env::vars_os().filter(|(name, _)| name == "LLVM_PROFILE_FILE"));
-        command.envs(bucket::VARIABLES);
+        command.envs(bucket::variables(self.seed));
         if !args.logs {
             command.stderr(File::create(file("log"))?);
         }

@@ -6,14 +6,11 @@
 use std::io;
 use std::time::Duration;
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use futures_util::stream::BoxStream;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
-use md5::{Digest, Md5};
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
@@ -139,8 +136,8 @@ impl HttpService for Connector {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (head, body) = request.into_parts();
         let mut request = Request::from_parts(head, body.collect().await?.to_bytes());
+        // The request is signed already. Signatures leave this header out, and no other may be added here.
         request.headers_mut().insert(http::header::USER_AGENT, self.user_agent.clone());
-        add_checksum(&mut request).await?;
         match self.timeout {
             Some(limit) => timeout(limit, self.exchange(request)).await.map_err(|_| late(limit))?,
             None => self.exchange(request).await,
@@ -174,19 +171,6 @@ fn of_outbound(error: OutboundError) -> HttpError {
         OutboundError::Connect { .. } => HttpError::new(HttpErrorKind::Connect, error),
         _ => HttpError::new(HttpErrorKind::Interrupted, error),
     }
-}
-
-/// A bucket with Object Lock refuses an upload without a checksum. Every S3 store takes `Content-MD5`, and not all take the newer
-/// headers, which `AWS_CHECKSUM_ALGORITHM` selects instead.
-async fn add_checksum(request: &mut Request<Bytes>) -> Result<(), HttpError> {
-    let has_checksum = request.headers().keys().any(|name| name.as_str().starts_with("x-amz-checksum-"));
-    if request.method() == Method::PUT && !has_checksum {
-        let body = request.body().clone();
-        let digest = supervisor::spawn_blocking(move || BASE64_STANDARD.encode(Md5::digest(&body))).await;
-        let digest = digest.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
-        request.headers_mut().insert("content-md5", HeaderValue::try_from(digest).expect("Base64 is ASCII"));
-    }
-    Ok(())
 }
 
 fn silence_of(request: &Request<Bytes>) -> Duration {

@@ -10,6 +10,7 @@
 //! Not here: what the files hold (`timeline`, `backup-files`), and when they are written or deleted (`backup`, `archive`).
 
 mod backups;
+mod checksum;
 mod container;
 mod credential_process;
 mod credentials;
@@ -20,6 +21,7 @@ mod issued_key;
 mod local_file;
 mod manifest;
 mod outbound;
+mod planted;
 mod reading;
 mod redirect;
 mod s3;
@@ -151,7 +153,7 @@ impl Destination {
                     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
                     let connector = outbound().and_then(http_client::Connector::new).map_err(unusable)?;
                     let (settings, credentials) = s3::settings(bucket, &connector.outbound)?;
-                    let store = settings.with_http_connector(connector).build();
+                    let store = checksum::client(settings, connector);
                     (
                         Arc::new(store.map_err(|error| unusable(error.into()))?),
                         Path::parse(prefix),

@@ -21,6 +21,12 @@ pub(crate) fn settings(bucket: &str, outbound: &Outbound) -> Result<(AmazonS3Bui
     checked(settings, Credentials::from_env(outbound))
 }
 
+/// The address of the store. `None` is Amazon's for the region.
+pub(crate) fn endpoint(settings: &AmazonS3Builder) -> Option<String> {
+    let keys = [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint];
+    keys.iter().filter_map(|key| settings.get_config_value(key)).find(|endpoint| !endpoint.is_empty())
+}
+
 fn from_variables() -> Result<AmazonS3Builder> {
     use AmazonS3ConfigKey as Key;
     let mut settings = AmazonS3Builder::new();
@@ -53,8 +59,7 @@ fn checked(
     let has_source = sources.iter().any(|keys| keys.iter().all(|key| !value(key).is_empty()));
     let credentials = (!has_source).then_some(fallback);
     // The library panics on an address that is no URI.
-    let endpoint = [Key::S3Endpoint, Key::Endpoint].iter().map(value).find(|endpoint| !endpoint.is_empty());
-    let endpoint = endpoint.unwrap_or_else(|| format!("https://s3{}", value(&Key::Region)));
+    let endpoint = endpoint(&settings).unwrap_or_else(|| format!("https://s3{}", value(&Key::Region)));
     let uri = format!("{endpoint}/{}", value(&Key::Bucket)).parse::<http::Uri>().ok();
     let Some(scheme @ ("http" | "https")) = uri.as_ref().and_then(http::Uri::scheme_str) else {
         return Err(DestinationError::MalformedEndpoint);

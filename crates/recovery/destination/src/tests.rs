@@ -1,9 +1,11 @@
-//! The client against a directory, and against a scripted S3 server on the loopback interface.
+//! The client against a directory, and against a strict and a scripted S3 server on the loopback interface.
 
+use std::net::SocketAddr;
 use std::sync::Mutex;
 
+use bucket_model::Bucket;
 use bytes::Bytes;
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 
@@ -69,6 +71,47 @@ async fn a_timeline_that_vanishes_during_a_large_write_gets_no_file_and_no_marke
     let refusal = destination.put_beside("t", "marker", Bytes::new()).await;
     assert!(matches!(refusal, Err(DestinationError::Missing { .. })));
     assert_eq!(root.path().read_dir().unwrap().count(), 0);
+}
+
+#[tokio::test]
+async fn a_strict_bucket_takes_every_request_with_either_checksum() {
+    use AmazonS3ConfigKey as Key;
+    // More than one part.
+    let large = Bytes::from(vec![7; 9 << 20]);
+    for (key, value) in [
+        (Key::Checksum, "sha256"),
+        (Key::DefaultRegion, "eu-west-1"),
+        (Key::Token, "temporary"),
+        (Key::UnsignedPayload, "true"),
+    ] {
+        let (address, bucket) = strict_bucket();
+        bucket.lock().unwrap().lacks_sha256 = key != Key::Checksum;
+        let destination = client_with(settings_for(address).with_config(key, value), allowing(LOOPBACK));
+
+        let outcome: Result<_, error::Cause> = async {
+            destination.put("log", "empty", Bytes::new()).await?;
+            destination.put("log", "a b+ü", "abc".into()).await?;
+            let parts = large.chunks(1 << 20).map(|part| Ok(large.slice_ref(part)));
+            destination.put_parts("log", "large", Box::pin(futures_util::stream::iter(parts))).await?;
+            destination.remove("log", "empty").await?;
+            Ok((destination.files("log").await?, destination.read("log", "a b+ü", 1..3).await?))
+        }
+        .await;
+
+        assert_eq!(bucket.lock().unwrap().violations, [""; 0], "{key:?}");
+        let (files, read) = outcome.unwrap();
+        assert_eq!(Vec::from_iter(files.iter().map(|file| file.size_bytes)), [3, 9 << 20], "{key:?}");
+        assert_eq!(read, "bc");
+    }
+}
+
+#[tokio::test]
+async fn a_listing_goes_on_after_its_first_page() {
+    let destination = client_with(settings_for(strict_bucket().0), allowing(LOOPBACK));
+    for number in 0..1001 {
+        destination.put("log", &format!("{number:04}"), Bytes::new()).await.unwrap();
+    }
+    assert_eq!(destination.file_names("log").await.unwrap().len(), 1001);
 }
 
 #[tokio::test]
@@ -180,15 +223,31 @@ async fn s3(connector: Connector, script: Vec<Option<String>>) -> (Destination, 
     (destination, requests)
 }
 
-fn client_of(listener: &TcpListener, connector: Connector) -> Destination {
-    let store = AmazonS3Builder::new()
-        .with_endpoint(format!("http://{}", listener.local_addr().unwrap()))
+fn strict_bucket() -> (SocketAddr, Arc<Mutex<Bucket>>) {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let bucket = Arc::new(Mutex::new(Bucket::with_key("id", "secret")));
+    let served = bucket.clone();
+    std::thread::spawn(move || bucket_model::serve(&listener, &served));
+    (address, bucket)
+}
+
+fn settings_for(address: SocketAddr) -> AmazonS3Builder {
+    AmazonS3Builder::new()
+        .with_endpoint(format!("http://{address}"))
         .with_allow_http(true)
         .with_bucket_name("b")
+        .with_disable_bulk_delete(true)
         .with_access_key_id("id")
         .with_secret_access_key("secret")
-        .with_http_connector(connector);
-    let store = Arc::new(store.build().unwrap());
+}
+
+fn client_of(listener: &TcpListener, connector: Connector) -> Destination {
+    client_with(settings_for(listener.local_addr().unwrap()), connector)
+}
+
+fn client_with(settings: AmazonS3Builder, connector: Connector) -> Destination {
+    let store = Arc::new(checksum::client(settings, connector).unwrap());
     Destination {
         location: "s3://b/p".to_owned(),
         store,
