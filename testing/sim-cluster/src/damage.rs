@@ -46,8 +46,7 @@ pub fn flip_bits(
     site.change(Lane::Members, node, lasts, &[&[Step::Hold, Step::Mend]])
 }
 
-/// Parts of what doctor rightly still reports after a repair, after the memory-only keyspace was emptied, or after faults spoiled
-/// a scheduled backup. The next backup is due only after the run.
+/// Parts of what doctor rightly still reports after a repair, or after the memory-only keyspace was emptied.
 pub fn findings(site: &Site) -> Vec<String> {
     let repaired = site.damaged.into_iter().flat_map(|node| doctor::repaired_damage(site.cluster.name(node)));
     let suspects = site.damaged.into_iter().chain(site.cloned);
@@ -57,11 +56,5 @@ pub fn findings(site: &Site) -> Vec<String> {
             site.cluster.name(node)
         )
     });
-    let backup = journal::has_logged_under_faults("a scheduled backup has failed")
-        .then(|| "the last scheduled backup failed, or is partial".to_owned());
-    repaired
-        .chain(old)
-        .chain(backup)
-        .chain([format!("keyspace {MEMORY_ONLY_KEYSPACE} lost its data")])
-        .collect()
+    repaired.chain(old).chain([format!("keyspace {MEMORY_ONLY_KEYSPACE} lost its data")]).collect()
 }

@@ -74,6 +74,17 @@ fn a_standby_is_added_in_full_although_its_client_disconnects_halfway() {
     assert!(!output.contains("MemberPromoteRequest"), "{output}");
 }
 
+/// The members' first turns are 20 s apart, so one falls into the outage. The default interval would end long after the run.
+#[test]
+fn a_complete_backup_follows_a_partial_one_once_the_quorum_is_back() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("faults"), "at 0s for 30s cut n1\nat 0s for 30s cut n2").unwrap();
+    let (code, output) = run(dir.path(), &format!("--seed 1 --service outside-hangs {SCRIPTED} --logs"));
+    assert_eq!(code, Some(0), "{output}");
+    let (_, after) = output.split_once(" is partial: ").expect("a backup is partial");
+    assert!(after.contains("took a backup"), "{output}");
+}
+
 /// The cut comes just before the member notices that it is stalled, and holds up its next renewal for three seconds.
 #[test]
 fn a_stalled_member_disconnects_zookeeper_clients_while_a_session_renewal_hangs() {

@@ -16,13 +16,19 @@
 //!
 //! A backup is due at once after a fork. The last one of a history that a fork has left behind stays, since only it has the lost writes.
 //!
+//! A partial backup is due for a retry, which counts only if it is complete. [`Attempts`] says how often a member may try.
+//!
 //! Ages are measured in elapsed time. The wall clock only dates a backup when it is first listed, so a step of it makes no backup due
 //! and deletes none.
+
+mod attempts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use types::{ColdSort, Now, Time, WallTime, assert_invariant};
+
+pub use attempts::{ATTEMPTS_PER_INTERVAL, Attempts};
 
 /// A backup without a manifest may be being written if one of its files has changed within this time.
 pub const WRITER_SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -107,8 +113,8 @@ pub struct Finished {
 /// What follows from a listing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Review {
-    /// Whether this member should take a backup now.
-    pub is_due: bool,
+    /// The backup that this member should take now.
+    pub due: Option<Due>,
     /// The cluster's newest complete backup.
     pub newest: Option<Newest>,
     /// Whether its newest backup has gaps.
@@ -117,6 +123,18 @@ pub struct Review {
     pub has_live_rival: bool,
     /// The backups to delete.
     pub expired: Vec<String>,
+}
+
+/// Why a backup should be taken.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Due {
+    /// An interval has passed, or the cluster has forked. A partial backup is better than none.
+    Scheduled,
+    /// The newest backup is partial. Another partial one would only shorten the time that the kept ones cover.
+    Retry {
+        /// The name of that backup.
+        partial: String,
+    },
 }
 
 /// A complete backup.
@@ -198,10 +216,18 @@ impl Schedule {
         let is_stale = ours.first().is_none_or(|newest| newest.age + early >= self.interval);
         let has_forked = ours.iter().all(|it| it.finished.history < members.history);
         let newest = ours.iter().find(|it| it.finished.is_complete);
+        let partial = ours.first().filter(|it| !it.finished.is_complete);
+        let due = if self.is_being_written(now, members, listing) {
+            None
+        } else if is_stale || has_forked {
+            Some(Due::Scheduled)
+        } else {
+            partial.map(|it| Due::Retry { partial: it.listed.name.clone() })
+        };
         Review {
-            is_due: (is_stale || has_forked) && !self.is_being_written(now, members, listing),
+            due,
             newest: newest.map(|it| Newest { begun: it.listed.begun, age: it.age }),
-            is_degraded: ours.first().is_some_and(|it| !it.finished.is_complete),
+            is_degraded: partial.is_some(),
             has_live_rival: rivals.iter().any(|it| it.age < self.interval.saturating_mul(2)),
             expired,
         }
@@ -423,6 +449,23 @@ mod tests {
     }
 
     #[test]
+    fn a_partial_backup_is_replaced_as_soon_as_one_can_be_complete() {
+        let (mut site, mut production) = (Site::default(), Cluster::new("a", "p", HOUR, 3));
+        production.is_complete = false;
+        site.run(70, &mut [&mut production]);
+        assert_eq!(production.last.due, Some(Due::Retry { partial: site.listing[1].name.clone() }));
+
+        production.is_complete = true;
+        production.members.is_writing = true;
+        site.run(1, &mut [&mut production]);
+        assert_eq!(site.minutes(), [0, 60], "another member is at it");
+
+        production.members.is_writing = false;
+        site.run(60, &mut [&mut production]);
+        assert_eq!((site.minutes(), production.last.due), (vec![71], None));
+    }
+
+    #[test]
     fn a_step_of_the_clock_takes_no_backup_and_deletes_none() {
         for step_ms in [YEAR_MS, -YEAR_MS] {
             let (mut site, mut production) = (Site::default(), Cluster::new("a", "p", HOUR, 3));
@@ -509,7 +552,7 @@ mod tests {
         ] {
             let members = Members { is_writing, has_silent, ..members("a", "p") };
             let review = Schedule::new(HOUR, 1).review(now(minute, 0), &members, &[unfinished_at(5)]);
-            assert_eq!(review.is_due, is_due, "{members:?} at minute {minute}");
+            assert_eq!(review.due.is_some(), is_due, "{members:?} at minute {minute}");
         }
     }
 
@@ -556,7 +599,11 @@ mod tests {
             let now = now(self.minute, cluster.clock_error_ms);
             cluster.last = cluster.schedule.review(now, &cluster.members, &self.listing);
             self.listing.retain(|listed| !cluster.last.expired.contains(&listed.name));
-            cluster.last.is_due
+            match cluster.last.due {
+                Some(Due::Scheduled) => true,
+                Some(Due::Retry { .. }) => cluster.is_complete,
+                None => false,
+            }
         }
 
         /// When each backup was truly taken.

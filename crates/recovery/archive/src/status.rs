@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api_types::backup::archive::{ArchiveStatus, PATH};
+use api_types::backup::status::ArchiveWindow;
 use etcd_machine::Need;
 use http::Request;
 use recovery_core::archive::writer::Lag;
@@ -153,6 +154,12 @@ impl Collector for Archive {
             return;
         }
         let progress = self.board.progress().unwrap_or_default();
+        if let (Some(start_ms), Some(stored_at)) = (progress.start_ms, self.board.stored_at()) {
+            report.backups.archive = Some(ArchiveWindow {
+                window_seconds: (progress.end_ms - start_ms).max(0).cast_unsigned() / 1000,
+                age_seconds: stored_at.elapsed().as_secs(),
+            });
+        }
         self.report_lag(report);
         if self.leads() {
             lock(&self.findings).report(report, self.configured.retention);

@@ -5,4 +5,6 @@ sim_hooks::bugs! {
     ServicesAreNotPaused,
     /// After a fork, the next scheduled backup waits for its interval
     NoBackupAfterFork,
+    /// After a partial scheduled backup, the next one waits for its interval
+    PartialBackupIsNotRetried,
 }

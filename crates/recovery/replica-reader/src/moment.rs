@@ -40,18 +40,25 @@ pub enum Basis {
 }
 
 impl Cluster {
+    /// Whether this member is connected to a majority of the replicas of each shard that a backup holds. It sends nothing.
+    pub fn reaches_every_majority(&self) -> bool {
+        let has_majority = |hosts: Vec<NodeId>| {
+            2 * hosts.iter().filter(|host| self.replicas.is_reachable(**host)).count() > hosts.len()
+        };
+        let keyspaces = &self.replicas.keyspaces;
+        let catalog = keyspaces.catalog();
+        let mut ready = catalog.groups().filter(|(keyspace, _)| keyspace.is_ready());
+        has_majority(keyspaces.default_store().voters().0)
+            && ready.all(|(_, group)| has_majority(group.hosts()))
+    }
+
     /// Takes a cut if the cluster can. It waits for elections only where a majority of replicas is within reach.
     pub fn basis(self: &Arc<Self>) -> BoxFuture<'_, Basis> {
         Box::pin(async move {
             if !self.can_cut() {
                 return Basis::Latest;
             }
-            let has_majority = |hosts: Vec<NodeId>| {
-                2 * hosts.iter().filter(|host| self.replicas.is_reachable(**host)).count() > hosts.len()
-            };
-            let keyspaces = &self.replicas.keyspaces;
-            let can_elect = has_majority(keyspaces.default_store().voters().0)
-                && keyspaces.catalog().groups().all(|(_, group)| has_majority(group.hosts()));
+            let can_elect = self.reaches_every_majority();
             let (id, patience) = (
                 encryption::random_id() as u64,
                 if can_elect { self.replicas.quorum_timeout() } else { Duration::ZERO },

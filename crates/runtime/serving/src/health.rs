@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use api_types::backup::status::BackupStatus;
 pub use api_types::health::{Condition, Requests, Severity};
 
 use crate::failures::{Reason, RequestKind, Tally};
@@ -25,6 +26,8 @@ pub struct Report {
     pub failures: BTreeMap<(RequestKind, Reason), Tally>,
     /// The services whose [`Requests::seconds`] include no waiting on purpose, so that a long mean time is a fault.
     pub prompt_services: BTreeSet<&'static str>,
+    /// The backups that the member knows of. Each kind has a collector of its own.
+    pub backups: BackupStatus,
 }
 
 /// Requests that wait. After a few seconds it becomes a critical condition.

@@ -9,6 +9,7 @@
 pub mod archive;
 pub mod manifest;
 pub mod repair;
+pub mod status;
 
 use std::io;
 

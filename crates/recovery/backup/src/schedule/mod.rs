@@ -3,6 +3,7 @@
 //! The schedule needs no quorum: each member lists the destination in turn, and takes a backup if none is recent or under way. A race
 //! costs one backup too many. [`scheduled_backups`] has the decisions.
 
+mod probe;
 mod runs;
 mod upload;
 
@@ -15,7 +16,9 @@ use destination::{Destination, Stored};
 use keyspaces::fork::{History, HistoryId, Position};
 use metrics::Counter;
 use node::cluster_time;
-use recovery_core::scheduled_backups::{self, Contents, Finished, Listed, Members, Review};
+use recovery_core::scheduled_backups::{
+    self, ATTEMPTS_PER_INTERVAL, Attempts, Contents, Due, Finished, Listed, Members, Review,
+};
 use replica_reader::Cluster;
 use serving::health::{Condition, Report};
 use serving::prometheus::{Collector, Text};
@@ -30,8 +33,8 @@ use upload::BackupError;
 
 /// Between two listings by one member, at most.
 const LISTING_PERIOD_MAX: Duration = Duration::from_secs(60);
-/// How often in an interval a member lists the destination at least, and tries a backup at most.
-const ATTEMPTS_PER_INTERVAL: u32 = 4;
+/// The same after a backup that failed or is partial, so that a complete one soon follows the end of the trouble.
+const RETRY_PERIOD_MAX: Duration = Duration::from_secs(10);
 /// The newest backup is too old after two intervals, and never sooner than this.
 const AGE_MAX_MIN: Duration = Duration::from_secs(60);
 /// A new cluster raises its version within this time, and only then can the archive take the place of the schedule.
@@ -67,7 +70,7 @@ struct Progress {
     /// The last listing, whose manifests need not be read again.
     stored: Vec<Stored>,
     members: Members,
-    next_attempt: Instant,
+    attempts: Attempts,
     /// The last history for which this member has taken a turn early.
     history: HistoryId,
 }
@@ -110,7 +113,7 @@ impl Schedule {
             policy: scheduled_backups::Schedule::new(self.settings.interval, self.settings.keep),
             stored: Vec::new(),
             members: Members::default(),
-            next_attempt: Instant::now(),
+            attempts: Attempts::new(self.settings.interval),
             history: HistoryId::default(),
         };
         loop {
@@ -118,7 +121,7 @@ impl Schedule {
                 tokio::time::timeout(self.until_own_turn(), self.next_history(progress.history)).await
             {
                 progress.history = history;
-                progress.next_attempt = Instant::now();
+                progress.attempts.reset();
                 tokio::time::sleep(FORK_CHECK_INTERVAL * self.rank() as u32).await;
             }
             if !keyspaces.is_restoring()
@@ -157,18 +160,42 @@ impl Schedule {
     async fn take_turn(&self, progress: &mut Progress) -> Result<(), BackupError> {
         let mut review = self.review(progress).await?;
         let mut outcome = Ok(());
-        if !review.is_due {
+        if review.due != Some(Due::Scheduled) {
             self.state().has_failed = review.is_degraded;
-        } else if Instant::now() >= progress.next_attempt {
-            outcome = self.take_backup(progress).await;
-            progress.next_attempt = Instant::now() + self.settings.interval / ATTEMPTS_PER_INTERVAL;
-            if !matches!(outcome, Ok(()) | Err(BackupError::Partial { .. })) {
-                return outcome;
+        }
+        match &review.due {
+            Some(due) if self.may_attempt(progress, due).await => {
+                outcome = self.take_backup(progress, due).await;
+                if !matches!(outcome, Ok(()) | Err(BackupError::Partial { .. })) {
+                    progress.attempts.record_failure(self.now(), due);
+                    return outcome;
+                }
+                progress.attempts.record_stored(self.now());
+                review = self.review(progress).await?;
             }
-            review = self.review(progress).await?;
+            Some(_) => {}
+            // Whoever is writing may fail as this member did, so only a finished backup ends the back-off.
+            None if review.is_degraded || progress.members.is_writing => {}
+            None => progress.attempts.reset(),
         }
         self.delete(&review.expired).await;
         outcome
+    }
+
+    async fn may_attempt(&self, progress: &Progress, due: &Due) -> bool {
+        if !progress.attempts.allows(self.now(), due) {
+            return false;
+        }
+        let Due::Retry { partial } = due else { return true };
+        planted!(PartialBackupIsNotRetried => return false);
+        let stored = progress.stored.iter().find(|stored| stored.name == *partial);
+        let Some(manifest) = stored.and_then(|stored| stored.manifest.as_ref()) else { return false };
+        let gap = probe::first_gap(&self.backups, manifest).await;
+        if let Some(gap) = &gap {
+            tracing::debug!(gap, "a backup would still be partial");
+        }
+        // The probe takes a while, and another member may have had its turn meanwhile.
+        gap.is_none() && !self.run.members(&self.cluster).await.is_writing
     }
 
     /// A backup that is locked does not keep the others, and is no failure of the new one.
@@ -187,13 +214,13 @@ impl Schedule {
         self.state().undeleted = failures.len();
     }
 
-    async fn take_backup(&self, progress: &Progress) -> Result<(), BackupError> {
+    async fn take_backup(&self, progress: &Progress, due: &Due) -> Result<(), BackupError> {
         let _writing = self.run.begin_writing();
         let begun = Instant::now();
         let name = destination::new_name(SystemTime::UNIX_EPOCH + cluster_time::since_epoch());
         let term_ms = u64::try_from(progress.policy.term().as_millis()).unwrap_or(u64::MAX);
         let scheduled = Scheduled { runs: progress.members.runs.clone(), term_ms };
-        let uploaded = upload::upload(&self.backups, &self.destination, &name, scheduled).await;
+        let uploaded = upload::upload(&self.backups, &self.destination, &name, scheduled, due).await;
         if uploaded.is_err() {
             self.destination.delete(&name).await.ok(); // or later, as abandoned
         }
@@ -213,7 +240,7 @@ impl Schedule {
         planted!(NoBackupAfterFork => progress.members.history = 0);
         progress.stored = self.destination.list(&progress.stored).await?;
         let listing: Vec<_> = progress.stored.iter().map(|stored| listed(stored, &history)).collect();
-        let now = Now { mono: Time(0) + self.started.elapsed(), wall: cluster_time::now() };
+        let now = Now { mono: self.now(), wall: cluster_time::now() };
         let review = progress.policy.review(now, &progress.members, &listing);
         let mut state = self.state();
         state.review = review.clone();
@@ -223,9 +250,14 @@ impl Schedule {
 
     /// The members' turns are spread evenly over each period of the wall clock.
     fn until_own_turn(&self) -> Duration {
-        let period = (self.settings.interval / ATTEMPTS_PER_INTERVAL).min(LISTING_PERIOD_MAX).as_secs_f64();
+        let period_max = if self.state().has_failed { RETRY_PERIOD_MAX } else { LISTING_PERIOD_MAX };
+        let period = (self.settings.interval / ATTEMPTS_PER_INTERVAL).min(period_max).as_secs_f64();
         let turn = self.rank() as f64 / self.cluster.host().members().len().max(1) as f64;
         Duration::from_secs_f64(period - (timing::unix_now().as_secs_f64() + turn * period) % period)
+    }
+
+    fn now(&self) -> Time {
+        Time(0) + self.started.elapsed()
     }
 
     fn rank(&self) -> usize {
@@ -263,8 +295,9 @@ impl Collector for Schedule {
         let State { review, reviewed, has_failed, undeleted } = self.state().clone();
         let advice =
             "look for \"scheduled backup\" in the member's log, and check --backup-to and --allow-outbound";
-        let age = review.newest.map_or(self.started.elapsed(), |newest| newest.age + reviewed.elapsed());
-        let age = Duration::from_secs(age.as_secs());
+        let age_seconds = review.newest.map(|newest| (newest.age + reviewed.elapsed()).as_secs());
+        report.backups.scheduled_age_seconds = age_seconds;
+        let age = Duration::from_secs(age_seconds.unwrap_or(self.started.elapsed().as_secs()));
         if age > (2 * self.settings.interval).max(AGE_MAX_MIN) {
             let cause = format!("there has been no complete backup for {}", humantime::format_duration(age));
             report.add(Condition::critical("backup_too_old", cause, advice));

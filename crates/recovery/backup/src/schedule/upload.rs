@@ -10,7 +10,7 @@ use encryption::{FileWriter, Keyring};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use keyspaces::Feature;
 use keyspaces::export::Export;
-use recovery_core::scheduled_backups::WRITER_SILENCE_MAX;
+use recovery_core::scheduled_backups::{Due, WRITER_SILENCE_MAX};
 use sha2::{Digest, Sha256};
 use tokio::sync::mpsc::{Sender, channel};
 
@@ -34,17 +34,20 @@ pub(super) enum BackupError {
     Differs { place: String },
     #[error("{name} is partial: {}", gaps.join("; "))]
     Partial { name: String, gaps: Vec<String> },
+    #[error("the retry of a partial backup would be partial too: {}", gaps.join("; "))]
+    StillPartial { gaps: Vec<String> },
 }
 
 /// Hands what is encrypted to the task that uploads it.
 struct Queue(mpsc::Sender<Bytes>);
 
-/// Returns the backup's gaps.
+/// Returns the backup's gaps. A retry ends at its first gap, and writes no manifest.
 pub(super) async fn upload(
     backups: &Backups,
     destination: &Destination,
     name: &str,
     scheduled: Scheduled,
+    due: &Due,
 ) -> Result<Vec<String>, BackupError> {
     destination.put(name, HEARTBEAT, Bytes::new()).await?;
     let heartbeats = async {
@@ -53,7 +56,7 @@ pub(super) async fn upload(
             destination.put(name, HEARTBEAT, Bytes::new()).await.ok(); // at worst, another member takes a backup too
         }
     };
-    let manifest = tokio::select! { manifest = keyspaces(backups, destination, name) => manifest?, never = heartbeats => never };
+    let manifest = tokio::select! { manifest = keyspaces(backups, destination, name, due) => manifest?, never = heartbeats => never };
     let manifest = Manifest { schedule: Some(scheduled), ..manifest };
     let member = backups.cluster.keyspaces();
     // Until manifests name their history, the cluster may go back to a release that reads no sealed option.
@@ -67,6 +70,7 @@ async fn keyspaces(
     backups: &Backups,
     destination: &Destination,
     name: &str,
+    due: &Due,
 ) -> Result<Manifest, BackupError> {
     let (mut manifest, basis) = backups.begin_backup().await.map_err(BackupError::Begin)?;
     let keys = backups.cluster.keyspaces().config().encryption.as_ref();
@@ -100,6 +104,9 @@ async fn keyspaces(
             read_back(destination, name, &file, digest).await?;
         }
         entry.record(written.map_err(|error| error.to_string()));
+        if matches!(due, Due::Retry { .. }) && !entry.gaps.is_empty() {
+            return Err(BackupError::StillPartial { gaps: entry.named_gaps() });
+        }
     }
     Ok(manifest)
 }
