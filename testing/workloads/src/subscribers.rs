@@ -29,6 +29,8 @@ const LATENCIES_MS: [u64; 4] = [1, 20, 200, 500];
 const LAG: Duration = Duration::from_millis(500);
 /// What the burst may take besides the subscriber's own time.
 const BURST_SLACK: Duration = Duration::from_secs(10);
+/// What the retry of a whole backlog may take besides the subscriber's own time.
+const RETRY_SLACK: Duration = Duration::from_secs(120);
 /// Longer than any run.
 const HANG: Duration = Duration::from_secs(3600);
 const REFUSED_EVERY: u64 = 50;
@@ -45,10 +47,12 @@ const SUBSCRIPTIONS: [(&str, Fault, &str); 7] = [
     ("refusing", Fault::RefusesSome, "--set-aside-after 3"),
 ];
 
-/// The workload. It needs cluster version 5, and the members must be allowed to call this process.
+/// The workload. It needs cluster version 8, and the members must be allowed to call this process.
 pub struct Subscribers {
     admin: Client,
     latency: Duration,
+    /// Whether the subscriber that hangs is mended by dtm's `unsubscribe` and a retry of its dead letters, and not by a new URL.
+    hung_one_leaves: bool,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -115,7 +119,7 @@ impl Workload for Subscribers {
         eventually(|| self.check_doctor())?;
 
         for receiver in &receivers {
-            self.mend(member, receiver)?;
+            self.mend(member, receiver, committed)?;
         }
         // It is refused until nothing waits for the subscription.
         for receiver in &receivers {
@@ -139,10 +143,11 @@ impl Workload for Subscribers {
 }
 
 impl Subscribers {
-    /// `seed` chooses the subscribers' latency.
+    /// `seed` chooses the subscribers' latency, and how the one that hangs is mended.
     pub fn new(cluster: &Cluster, seed: u64) -> Subscribers {
         let latency = Duration::from_millis(LATENCIES_MS[seed as usize % LATENCIES_MS.len()]);
-        Subscribers { admin: cluster.althing(0), latency }
+        let hung_one_leaves = (seed / LATENCIES_MS.len() as u64).is_multiple_of(2);
+        Subscribers { admin: cluster.althing(0), latency, hung_one_leaves }
     }
 
     fn operate(&self, verb: &str, name: &str, arguments: &str) -> anyhow::Result<()> {
@@ -167,13 +172,11 @@ impl Subscribers {
         Ok(())
     }
 
-    fn mend(&self, member: SocketAddr, receiver: &Receiver) -> anyhow::Result<()> {
+    fn mend(&self, member: SocketAddr, receiver: &Receiver, committed: u64) -> anyhow::Result<()> {
         let Receiver { name, fault, state, .. } = receiver;
         if *fault == Fault::Overloaded {
             self.operate("add", "heir", &receiver.url("new"))?;
-            let request = format!("GET /api/dtmsvr/unsubscribe?topic={TOPIC}&url={}", receiver.url("old"));
-            let answer = net::json(member, &request, &Value::Null)?;
-            ensure!(answer["handed_over"].is_u64(), "unsubscribe answered {answer}");
+            receiver.unsubscribe(member, "handed_over")?;
             eventually(|| {
                 ensure!(!self.admin.run("tx outbox list --json")?.contains(name), "{name} is still called");
                 Ok(())
@@ -185,12 +188,34 @@ impl Subscribers {
         }
         state.is_mended.store(true, Ordering::Relaxed);
         match fault {
+            Fault::Hangs if self.hung_one_leaves => self.leave_and_return(member, receiver, committed),
             Fault::Hangs => self.operate("update", name, &format!("--url {}", receiver.url("new"))),
             Fault::RefusesSome => self.operate("retry", name, "--all"),
             Fault::None | Fault::HangsOnOneKey | Fault::Lags | Fault::Overloaded | Fault::RefusesMostKeys => {
                 Ok(())
             }
         }
+    }
+
+    fn leave_and_return(
+        &self,
+        member: SocketAddr,
+        receiver: &Receiver,
+        committed: u64,
+    ) -> anyhow::Result<()> {
+        receiver.unsubscribe(member, "set_aside")?;
+        self.operate("add", receiver.name, &receiver.url("new"))?;
+        // Dead letters are sent one at a time.
+        eventually_within(self.latency * committed as u32 + RETRY_SLACK, || {
+            self.admin.run(&format!("subscription retry {TOPIC} {} --all", receiver.name))?;
+            let taken = lock(&receiver.state.taken).len() as u64;
+            ensure!(
+                taken == committed,
+                "{} has left, and got only {taken} of {committed} messages back",
+                receiver.name
+            );
+            Ok(())
+        })
     }
 }
 
@@ -223,6 +248,14 @@ impl Receiver {
 
     fn url(&self, password: &str) -> String {
         format!("http://shop:{password}@{}/", self.address)
+    }
+
+    /// Calls dtm's `unsubscribe`, which must report that `fate` of the backlog.
+    fn unsubscribe(&self, member: SocketAddr, fate: &str) -> anyhow::Result<()> {
+        let request = format!("GET /api/dtmsvr/unsubscribe?topic={TOPIC}&url={}", self.url("old"));
+        let answer = net::json(member, &request, &Value::Null)?;
+        ensure!(answer[fate].is_u64(), "unsubscribe answered {answer}");
+        Ok(())
     }
 
     /// A fault of the network can make `refusing` set any message aside, so it is judged only at the end.

@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 
+use secret::{Secret, SecretUrl};
 use serde::{Deserialize, Serialize};
 
 /// Milliseconds since the Unix epoch.
@@ -110,7 +111,8 @@ pub struct Options {
     /// Whether a saga's steps wait only for those in [`Branch::after`].
     pub is_concurrent: bool,
     /// Sent with every call.
-    pub headers: BTreeMap<String, String>,
+    #[serde(serialize_with = "secret::exposed")]
+    pub headers: Secret<BTreeMap<String, String>>,
     /// dtm's `custom_data`, as the client sent it.
     pub custom_data: String,
 }
@@ -136,7 +138,8 @@ pub struct Branch {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Callback {
     /// An empty one succeeds without a call.
-    pub url: String,
+    #[serde(serialize_with = "secret::exposed")]
+    pub url: SecretUrl,
     /// `Prepared` until it is `Succeed` or `Failed`.
     pub status: Status,
     /// When it gave its final answer.
@@ -214,14 +217,14 @@ impl Status {
 
 impl Callback {
     /// A callback that has not been called.
-    pub fn to(url: String) -> Callback {
+    pub fn to(url: SecretUrl) -> Callback {
         Callback { url, ..Callback::default() }
     }
 }
 
 impl Branch {
     /// A branch that has not been called.
-    pub fn new(id: String, payload: String, forward: String, undo: String) -> Branch {
+    pub fn new(id: String, payload: String, forward: SecretUrl, undo: SecretUrl) -> Branch {
         let (forward, undo) = (Callback::to(forward), Callback::to(undo));
         Branch { id, payload, after: Vec::new(), forward, undo, needs_undo: false }
     }

@@ -1,5 +1,6 @@
 //! One HTTP call to a branch, and how dtm judges its answer.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -9,20 +10,19 @@ use http::response::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use saga_core::{Answer, Target, TransType, Transaction};
+use secret::SecretUrl;
 use serde::de::IgnoredAny;
 use service_kit::outbox::{self, Message};
 use service_kit::topics::{Accept, Subscriber};
 use tokio::time::Instant;
 use trace_spans::{Context, Kind, Span};
 
-use crate::delivery::{self, Delivery, Secrets};
+use crate::delivery::{self, Delivery, KEY_HEADER};
 
 /// How much of an answer or an error is kept in the record.
 const EXCERPT_CHARS: usize = 200;
 
-/// Has a message's key, which can be any text.
-const KEY_HEADER: &str = "althing-key";
-/// What is percent-encoded in it, besides all that is not ASCII. Some decoders read `+` as a space.
+/// What is percent-encoded in a message's key, besides all that is not ASCII. Some decoders read `+` as a space.
 const KEY_ESCAPES: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'+');
 
 /// How servers answer a method that they have no handler for. Express and Gin use 404, and Python's `http.server` 501.
@@ -49,14 +49,17 @@ pub(crate) async fn call(
 
     let timeout = Duration::from_secs(transaction.options.request_timeout_seconds.into());
     let response = match request {
-        Ok(request) => span
-            .scope(pin!(delivery.send(request, timeout, Secrets::AllHeaders)))
-            .await
-            .map_err(|error| error.to_string()),
+        Ok(request) => {
+            span.scope(pin!(delivery.send(request, timeout))).await.map_err(|error| error.to_string())
+        }
         Err(error) => Err(error.to_string()),
     };
     let answer = match response {
-        Ok(response) => judge(response.status(), &String::from_utf8_lossy(response.body())),
+        Ok(response) => {
+            let (url, headers) = (&transaction.callback(target).url, transaction.options.headers.expose());
+            let body = String::from_utf8_lossy(response.body());
+            judge(response.status(), &body, &|body| without_secrets(body, url, headers))
+        }
         Err(error) => Answer::Unknown(excerpt(&error)),
     };
     if let Answer::Unknown(error) = &answer {
@@ -88,6 +91,7 @@ pub(crate) async fn call_subscriber(
             subscriber.accept.unwrap_or_default(),
             response.status(),
             &String::from_utf8_lossy(response.body()),
+            &|body| without_secrets(body, &subscriber.url, &message.headers),
         ),
         Err(error) => Answer::Unknown(excerpt(error)),
     };
@@ -115,13 +119,13 @@ async fn send_message(
 ) -> Result<Response<Bytes>, delivery::Error> {
     let deadline = Instant::now() + timeout;
     let repeat = (request.body().is_empty() && !message.body.is_binary()).then(|| request.clone());
-    let response = delivery.send(request, timeout, Secrets::Login).await?;
+    let response = delivery.send(request, timeout).await?;
     let Some(mut repeat) = repeat.filter(|_| NO_HANDLER.contains(&response.status())) else {
         return Ok(response);
     };
     *repeat.method_mut() = Method::GET;
     repeat.headers_mut().remove(CONTENT_LENGTH);
-    delivery.send(repeat, deadline.saturating_duration_since(Instant::now()), Secrets::Login).await
+    delivery.send(repeat, deadline.saturating_duration_since(Instant::now())).await
 }
 
 fn subscriber_request(
@@ -176,7 +180,7 @@ fn branch_of(transaction: &Transaction, target: Target) -> (&str, &'static str, 
 fn request(transaction: &Transaction, target: Target) -> Result<Request<Bytes>, http::Error> {
     let (branch_id, op, payload) = branch_of(transaction, target);
     let mut builder = Request::builder();
-    for (name, value) in &transaction.options.headers {
+    for (name, value) in transaction.options.headers.expose() {
         builder = builder.header(name, value);
     }
     let call = Call {
@@ -199,12 +203,12 @@ struct Call<'a> {
 }
 
 impl Call<'_> {
-    fn to(&self, url: &str, headers: http::request::Builder) -> Result<Request<Bytes>, http::Error> {
+    fn to(&self, url: &SecretUrl, headers: http::request::Builder) -> Result<Request<Bytes>, http::Error> {
         let Call { gid, trans_type, branch_id, op, payload } = *self;
         let parameters =
             [("gid", gid), ("trans_type", trans_type.name()), ("branch_id", branch_id), ("op", op)];
         let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(parameters).finish();
-        let url = url.split('#').next().unwrap_or_default();
+        let url = url.expose().split('#').next().unwrap_or_default();
         let separator = if url.contains('?') { '&' } else { '?' };
 
         let method =
@@ -216,8 +220,16 @@ impl Call<'_> {
     }
 }
 
-fn judge(status: StatusCode, body: &str) -> Answer {
-    let text = || excerpt(format!("status {} {body}", status.as_u16()).trim_end());
+/// An answer as it may be kept and logged. An error page often repeats the request.
+fn without_secrets(body: &str, url: &SecretUrl, headers: &BTreeMap<String, String>) -> String {
+    // The token of `Bearer TOKEN` may be repeated alone.
+    let mut words = headers.values().flat_map(|value| value.split(' '));
+    secret::hide_in(&url.hide_in(body), &mut words)
+}
+
+/// `shown` makes the text that a failure keeps of the body.
+fn judge(status: StatusCode, body: &str, shown: &dyn Fn(&str) -> String) -> Answer {
+    let text = || excerpt(format!("status {} {}", status.as_u16(), shown(body)).trim_end());
     if status == StatusCode::TOO_EARLY || body.contains("ONGOING") {
         Answer::Ongoing
     } else if status == StatusCode::CONFLICT || body.contains("FAILURE") {
@@ -229,10 +241,10 @@ fn judge(status: StatusCode, body: &str) -> Answer {
     }
 }
 
-fn judge_as(accept: Accept, status: StatusCode, body: &str) -> Answer {
+fn judge_as(accept: Accept, status: StatusCode, body: &str, shown: &dyn Fn(&str) -> String) -> Answer {
     match accept {
         Accept::AnySuccess if status.is_success() => Answer::Success,
-        Accept::AnySuccess | Accept::Dtm => judge(status, body),
+        Accept::AnySuccess | Accept::Dtm => judge(status, body, shown),
     }
 }
 
@@ -246,7 +258,7 @@ mod tests {
 
     #[test]
     fn a_subscriber_gets_bytes_headers_and_a_key_that_cannot_end_its_header() {
-        let subscriber = Subscriber { url: "http://mailer/".to_owned(), ..Subscriber::default() };
+        let subscriber = Subscriber { url: "http://mailer/".into(), ..Subscriber::default() };
         for (base64, bytes) in [("/wA=", &b"\xff\0"[..]), ("", b"")] {
             let stored = serde_json::json!({
                 "id": "t.1", "destination": { "topic": "t" }, "body": { "base64": base64 },
@@ -265,7 +277,7 @@ mod tests {
 
     #[test]
     fn an_empty_text_is_posted_like_any_other_message() {
-        let subscriber = Subscriber { url: "http://mailer/".to_owned(), ..Subscriber::default() };
+        let subscriber = Subscriber { url: "http://mailer/".into(), ..Subscriber::default() };
         let stored = serde_json::json!({ "id": "t.1", "destination": { "topic": "t" }, "body": "" });
         let request = subscriber_request(&subscriber, 0, &serde_json::from_value(stored).unwrap()).unwrap();
         assert_eq!(
@@ -276,7 +288,7 @@ mod tests {
 
     #[test]
     fn ongoing_comes_before_failure_and_failure_before_success() {
-        let judged = |status, body| judge(StatusCode::from_u16(status).unwrap(), body);
+        let judged = |status, body| judge(StatusCode::from_u16(status).unwrap(), body, &str::to_owned);
         assert_eq!(judged(409, "ONGOING"), Answer::Ongoing);
         assert_eq!(judged(425, "FAILURE"), Answer::Ongoing);
         assert_eq!(judged(200, "a\nFAILURE"), Answer::Failure("status 200 a FAILURE".to_owned()));
@@ -295,8 +307,10 @@ mod tests {
             (302, "", false, false),
             (409, "", false, false),
         ] {
-            let is_taken =
-                |accept| judge_as(accept, StatusCode::from_u16(status).unwrap(), body) == Answer::Success;
+            let is_taken = |accept| {
+                judge_as(accept, StatusCode::from_u16(status).unwrap(), body, &str::to_owned)
+                    == Answer::Success
+            };
             assert_eq!([Accept::Dtm, Accept::AnySuccess].map(is_taken), [by_dtm, by_2xx], "{status} {body}");
         }
     }

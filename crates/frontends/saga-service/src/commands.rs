@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use etcd_machine::Compare;
 use saga_core::{Branch, Status, Transaction};
+use secret::SecretUrl;
 use service_kit::{ApiError, Feature, Host, OutboundError, SYSTEM, Step, Store};
 use serving::{Freshness, Interruption};
 
@@ -38,7 +39,7 @@ enum Planned {
     Stored,
     Changed(Box<Transaction>),
     /// The transaction is new, and these URLs must be checked first.
-    Unchecked(BTreeSet<String>),
+    Unchecked(BTreeSet<SecretUrl>),
 }
 
 impl Commands<'_> {
@@ -132,8 +133,11 @@ impl Commands<'_> {
         Ok((count, false))
     }
 
-    pub(crate) async fn check_urls(&self, urls: impl IntoIterator<Item = &str>) -> Result<(), DtmError> {
-        let urls: BTreeSet<&str> = urls.into_iter().filter(|url| !url.is_empty()).collect();
+    pub(crate) async fn check_urls(
+        &self,
+        urls: impl IntoIterator<Item = &SecretUrl>,
+    ) -> Result<(), DtmError> {
+        let urls: BTreeSet<&SecretUrl> = urls.into_iter().filter(|url| !url.is_empty()).collect();
         for url in urls {
             check_url(self.host, url).await?;
         }
@@ -181,7 +185,7 @@ impl Commands<'_> {
         request: &TransRequest,
         status: Status,
         change: Change<'_>,
-        checked: &BTreeSet<String>,
+        checked: &BTreeSet<SecretUrl>,
     ) -> Result<Step<Planned>, DtmError> {
         match self.records.plan_update(request.gid()?, Writer::Client, change) {
             Ok((transaction, Some(write))) => {
@@ -209,8 +213,8 @@ impl Commands<'_> {
         Ok((Transaction { owner, ..transaction }, same_topics))
     }
 
-    async fn check_all(&self, urls: &BTreeSet<String>) -> Result<(), DtmError> {
-        let urls: Vec<&str> = urls.iter().map(String::as_str).collect();
+    async fn check_all(&self, urls: &BTreeSet<SecretUrl>) -> Result<(), DtmError> {
+        let urls: Vec<&SecretUrl> = urls.iter().collect();
         self.check_urls(urls).await
     }
 
@@ -264,8 +268,9 @@ impl Commands<'_> {
 }
 
 /// Refuses a URL that may not be called. One whose name does not resolve now is checked at each call, like all others.
-pub(crate) async fn check_url(host: &Host, url: &str) -> Result<(), ApiError> {
+pub(crate) async fn check_url(host: &Host, url: &SecretUrl) -> Result<(), ApiError> {
     if url
+        .expose()
         .parse::<http::Uri>()
         .is_ok_and(|uri| uri.scheme_str() == Some(SERVICE_SCHEME) && uri.port().is_none())
     {
@@ -274,18 +279,18 @@ pub(crate) async fn check_url(host: &Host, url: &str) -> Result<(), ApiError> {
             false => Err(ApiError::invalid("service:// URLs can be used after `althing upgrade finalize`")),
         };
     }
-    match host.outbound().check_url(url).await {
+    match host.outbound().check_url(url.expose()).await {
         Err(error @ OutboundError::NotAllowed(_)) => Err(ApiError::denied(error)),
         Err(error @ OutboundError::Url(_)) => Err(ApiError::invalid(error)),
         _ => Ok(()),
     }
 }
 
-fn all_urls(transaction: &Transaction) -> BTreeSet<String> {
+fn all_urls(transaction: &Transaction) -> BTreeSet<SecretUrl> {
     let of_branches = transaction.branches.iter().flat_map(urls_of);
-    of_branches.chain([transaction.check_back.url.as_str()]).map(str::to_owned).collect()
+    of_branches.chain([&transaction.check_back.url]).cloned().collect()
 }
 
-fn urls_of(branch: &Branch) -> [&str; 2] {
+fn urls_of(branch: &Branch) -> [&SecretUrl; 2] {
     [&branch.forward.url, &branch.undo.url]
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http::header::{AUTHORIZATION, CONTENT_TYPE, LOCATION};
-use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
+use http::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, LOCATION};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};
 use percent_encoding::percent_decode_str;
 use registry_catalog::Catalog;
 use service_kit::{Outbound, OutboundError};
@@ -18,6 +18,8 @@ use crate::instances::{InstanceCall, Instances};
 
 /// Of a URL whose host is a service of the registry.
 pub(crate) const SERVICE_SCHEME: &str = "service";
+/// Has a message's key, which can be any text.
+pub(crate) const KEY_HEADER: &str = "althing-key";
 const REDIRECTS_MAX: usize = 10;
 const CATALOG_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -25,27 +27,6 @@ const CATALOG_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 pub type CatalogSource = Arc<dyn Fn() -> Option<Catalog> + Send + Sync>;
 
 pub(crate) type Error = Box<dyn std::error::Error + Send + Sync>;
-
-/// The headers that must not follow a redirect to another host.
-#[derive(Clone, Copy)]
-pub(crate) enum Secrets {
-    /// Any branch header may be a secret.
-    AllHeaders,
-    /// A message's headers are part of it, like its body.
-    Login,
-}
-
-impl Secrets {
-    fn remove_from(self, headers: &mut HeaderMap) {
-        match self {
-            Secrets::AllHeaders => {
-                *headers =
-                    headers.remove(CONTENT_TYPE).map(|value| (CONTENT_TYPE, value)).into_iter().collect();
-            }
-            Secrets::Login => drop(headers.remove(AUTHORIZATION)),
-        }
-    }
-}
 
 pub(crate) struct Delivery {
     pub outbound: Outbound,
@@ -59,7 +40,6 @@ impl Delivery {
         &self,
         mut request: Request<Bytes>,
         timeout: Duration,
-        secrets: Secrets,
     ) -> Result<Response<Bytes>, Error> {
         let deadline = Instant::now() + timeout;
         // The registry loads a moment after `system` starts. Failing now would delay the saga by a whole retry interval.
@@ -83,7 +63,7 @@ impl Delivery {
             let from = Url::parse(&request.uri().to_string())?;
             let to = from.join(location.to_str()?)?;
             if to.host() != from.host() || (from.scheme(), to.scheme()) == ("https", "http") {
-                secrets.remove_from(request.headers_mut());
+                *request.headers_mut() = headers_of_body(request.headers());
             }
             *request.uri_mut() = to.as_str().parse()?;
         }
@@ -119,4 +99,11 @@ impl Delivery {
         let call = catalog.service(service).and_then(|current| self.instances.begin(service, current));
         Ok(call.ok_or_else(|| format!("service {service:?} has no healthy instance"))?)
     }
+}
+
+/// The headers that follow a redirect to another host: those that describe the body. Any other may hold a secret.
+fn headers_of_body(headers: &HeaderMap) -> HeaderMap {
+    let kept = [CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderName::from_static(KEY_HEADER)];
+    let pairs = headers.iter().filter(|(name, _)| kept.contains(name));
+    pairs.map(|(name, value)| (name.clone(), value.clone())).collect()
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use saga_core::Answer;
+use secret::SecretUrl;
 use tokio::sync::Semaphore;
 use types::sync::lock;
 
@@ -43,11 +44,10 @@ impl Lanes {
     pub(crate) async fn run(
         &self,
         user: Option<&str>,
-        url: &str,
+        url: &SecretUrl,
         call: impl Future<Output = Answer>,
     ) -> Answer {
-        let address = url.split(['/', '?', '#']).nth(2).and_then(|authority| authority.rsplit('@').next());
-        let destination = self.lane(user, Some(address.unwrap_or_default()), DESTINATION_CALLS_MAX);
+        let destination = self.lane(user, Some(url.host_and_port()), DESTINATION_CALLS_MAX);
         let user = self.lane(user, None, if user.is_some() { USER_CALLS_MAX } else { CALLS_MAX });
         let _permits = (
             destination.permits.acquire().await,
@@ -84,8 +84,9 @@ mod tests {
     #[test]
     fn calls_that_hang_leave_room_for_other_destinations_and_users() {
         let (lanes, mut context) = (Lanes::new(), Context::from_waker(Waker::noop()));
-        let urls: Vec<_> = (0..1000).map(|port| format!("http://many:{port}/")).collect();
-        let calls = urls.iter().flat_map(|url| [("greedy", url.as_str()), ("ann", "http://dead/")]);
+        let urls: Vec<_> = (0..1000).map(|port| SecretUrl::new(format!("http://many:{port}/"))).collect();
+        let dead = SecretUrl::new("http://dead/");
+        let calls = urls.iter().flat_map(|url| [("greedy", url), ("ann", &dead)]);
         let mut hanging: Vec<_> =
             calls.map(|(user, url)| Box::pin(lanes.run(Some(user), url, pending()))).collect();
         assert!(hanging.iter_mut().all(|call| call.as_mut().poll(&mut context).is_pending()));
@@ -94,7 +95,8 @@ mod tests {
             ("ann", "http://a:b@dead/x", false),
             ("greedy", "http://alive/", false),
         ] {
-            let mut call = Box::pin(lanes.run(Some(user), url, ready(Answer::Success)));
+            let url = SecretUrl::new(url);
+            let mut call = Box::pin(lanes.run(Some(user), &url, ready(Answer::Success)));
             assert_eq!(call.as_mut().poll(&mut context).is_ready(), runs, "{user} {url}");
         }
     }

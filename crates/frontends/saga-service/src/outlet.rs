@@ -8,6 +8,7 @@ use std::time::Duration;
 use etcd_machine::{Scope, Verb};
 use http::StatusCode;
 use saga_core::Answer;
+use secret::SecretUrl;
 use service_kit::outbox::{Call, CallError, Destination, Outlet, Payload, Queued, Topics};
 use service_kit::topics::{TOPIC_CHARS_MAX, Topic};
 use service_kit::{ApiError, Feature, Host, Identity};
@@ -86,7 +87,7 @@ impl Outlet for TopicOutlet {
 }
 
 impl Topics for TopicOutlet {
-    fn check_url<'a>(&'a self, url: &'a str) -> Pending<'a, Result<(), ApiError>> {
+    fn check_url<'a>(&'a self, url: &'a SecretUrl) -> Pending<'a, Result<(), ApiError>> {
         Box::pin(commands::check_url(&self.host, url))
     }
 

@@ -7,7 +7,6 @@ use base64::engine::general_purpose::STANDARD;
 use saga_core::{Branch, Callback, Millis, Status, Transaction};
 use serde_json::{Value, json};
 use service_kit::Host;
-use service_kit::topics::without_password;
 
 use crate::error::DtmError;
 use crate::records::{OPEN, Record, Records, TRANSACTIONS};
@@ -103,7 +102,7 @@ fn transaction_row(record: &Record, is_in_doubt: bool) -> Value {
         "rollback_time": ended(Status::Failed),
         "rollback_reason": transaction.rollback_reason,
         "next_cron_time": transaction.wakes_at().filter(|_| !is_in_doubt).map(|due| time(due.max(transaction.updated_at))),
-        "query_prepared": without_password(&transaction.check_back.url),
+        "query_prepared": transaction.check_back.url.to_string(),
         "user": transaction.owner,
         "custom_data": transaction.options.custom_data,
         "timeout_to_fail": transaction.options.timeout_seconds,
@@ -129,7 +128,7 @@ fn branch_row(transaction: &Transaction, branch: &Branch, op: &str, callback: &C
         "gid": transaction.gid,
         "branch_id": branch.id,
         "op": op,
-        "url": without_password(&callback.url),
+        "url": callback.url.to_string(),
         "bin_data": STANDARD.encode(&branch.payload),
         "status": callback.status,
         "create_time": time(transaction.created_at),

@@ -7,6 +7,7 @@ use saga_core::{
     BRANCHES_MAX, Branch, Callback, Millis, Options, RECORD_BYTES_MAX, Status, TransType, Transaction,
     VERSION,
 };
+use secret::{Secret, SecretUrl};
 use serde::{Deserialize, Deserializer};
 
 use crate::error::DtmError;
@@ -24,7 +25,7 @@ const REASON_CHARS_MAX: usize = 1024;
 const TOPIC_SCHEME: &str = "topic://";
 
 /// The subscribers' URLs of each topic that a message names.
-pub(crate) type Subscriptions = BTreeMap<String, Vec<String>>;
+pub(crate) type Subscriptions = BTreeMap<String, Vec<SecretUrl>>;
 
 /// The body of `prepare`, `submit`, `abort`, `forceStop` and `resetNextCronTime`.
 #[derive(Debug, Default, Deserialize)]
@@ -39,13 +40,13 @@ pub(crate) struct TransRequest {
     #[serde(deserialize_with = "or_default")]
     payloads: Vec<Option<String>>,
     #[serde(deserialize_with = "or_default")]
-    query_prepared: String,
+    query_prepared: SecretUrl,
     #[serde(deserialize_with = "or_default")]
     protocol: String,
     #[serde(deserialize_with = "or_default")]
     custom_data: String,
     #[serde(deserialize_with = "or_default")]
-    branch_headers: BTreeMap<String, String>,
+    branch_headers: Secret<BTreeMap<String, String>>,
     #[serde(deserialize_with = "or_default")]
     concurrent: bool,
     #[serde(deserialize_with = "or_default")]
@@ -61,9 +62,9 @@ pub(crate) struct TransRequest {
 #[serde(default)]
 struct StepUrls {
     #[serde(deserialize_with = "or_default")]
-    action: String,
+    action: SecretUrl,
     #[serde(deserialize_with = "or_default")]
-    compensate: String,
+    compensate: SecretUrl,
     /// The payload, as dtm's older clients send it.
     data: Option<String>,
 }
@@ -87,9 +88,9 @@ pub(crate) struct BranchRequest {
     trans_type: String,
     branch_id: String,
     data: Option<String>,
-    confirm: Option<String>,
-    cancel: Option<String>,
-    url: Option<String>,
+    confirm: Option<SecretUrl>,
+    cancel: Option<SecretUrl>,
+    url: Option<SecretUrl>,
 }
 
 impl TransRequest {
@@ -98,7 +99,7 @@ impl TransRequest {
         TransRequest {
             gid: gid.to_owned(),
             trans_type: TransType::Msg.name().to_owned(),
-            steps: vec![StepUrls { action: format!("{TOPIC_SCHEME}{topic}"), ..StepUrls::default() }],
+            steps: vec![StepUrls { action: format!("{TOPIC_SCHEME}{topic}").into(), ..StepUrls::default() }],
             payloads: vec![Some(payload.to_owned())],
             concurrent: true,
             ..TransRequest::default()
@@ -124,7 +125,10 @@ impl TransRequest {
 
     /// The topics that its steps name.
     pub(crate) fn topics(&self) -> impl Iterator<Item = &str> {
-        self.steps.iter().take(BRANCHES_MAX).filter_map(|step| step.action.strip_prefix(TOPIC_SCHEME))
+        self.steps
+            .iter()
+            .take(BRANCHES_MAX)
+            .filter_map(|step| step.action.expose().strip_prefix(TOPIC_SCHEME))
     }
 
     /// The record of a new transaction. Its URLs are still to be checked.
@@ -164,7 +168,7 @@ impl TransRequest {
             check_back: Callback::to(if trans_type == TransType::Msg {
                 self.query_prepared.clone()
             } else {
-                String::new()
+                SecretUrl::default()
             }),
             branches,
         })
@@ -182,7 +186,7 @@ impl TransRequest {
         let mut is_same = true;
         for (id, step, payload) in self.numbered_steps()? {
             // The record has a topic's subscribers at the time, and not the topic's name.
-            let is_topic = !is_saga && step.action.starts_with(TOPIC_SCHEME);
+            let is_topic = !is_saga && step.action.expose().starts_with(TOPIC_SCHEME);
             let belongs = |branch: &&Branch| branch.id.split('-').next() == Some(&id);
             is_same &= branches.peek().is_some_and(belongs);
             while let Some(branch) = branches.next_if(belongs) {
@@ -199,27 +203,26 @@ impl TransRequest {
 
     /// Adds the headers of a `submit` or an `abort` to a prepared transaction.
     pub(crate) fn add_headers(&self, transaction: &mut Transaction) -> Result<(), DtmError> {
-        let headers = &mut transaction.options.headers;
-        if transaction.status != Status::Prepared || *headers == self.branch_headers {
+        let (headers, added) = (transaction.options.headers.expose_mut(), self.branch_headers.expose());
+        if transaction.status != Status::Prepared || headers == added {
             return Ok(());
         }
         self.check_headers()?;
-        if self.branch_headers.iter().map(|(name, value)| name.len() + value.len() + 6).sum::<usize>()
+        if added.iter().map(|(name, value)| name.len() + value.len() + 6).sum::<usize>()
             > ADDED_HEADERS_BYTES_MAX
         {
             return Err(DtmError::Invalid(format!(
                 "branch_headers has more than {ADDED_HEADERS_BYTES_MAX} bytes"
             )));
         }
-        let replaced: BTreeSet<_> =
-            self.branch_headers.keys().map(|name| name.to_ascii_lowercase()).collect();
+        let replaced: BTreeSet<_> = added.keys().map(|name| name.to_ascii_lowercase()).collect();
         headers.retain(|name, _| !replaced.contains(&name.to_ascii_lowercase()));
-        headers.extend(self.branch_headers.clone());
+        headers.extend(added.clone());
         Ok(())
     }
 
     fn check_headers(&self) -> Result<(), DtmError> {
-        self.branch_headers.iter().try_for_each(|(name, value)| check_header(name, value))
+        self.branch_headers.expose().iter().try_for_each(|(name, value)| check_header(name, value))
     }
 
     fn custom(&self) -> Result<CustomData, DtmError> {
@@ -294,7 +297,7 @@ impl TransRequest {
         let mut branches = Vec::new();
         let mut payload_bytes = 0;
         for (id, step, payload) in self.numbered_steps()? {
-            let urls = match step.action.strip_prefix(TOPIC_SCHEME) {
+            let urls = match step.action.expose().strip_prefix(TOPIC_SCHEME) {
                 Some(topic) => topics.get(topic).map_or(&[][..], Vec::as_slice),
                 None => std::slice::from_ref(&step.action),
             };
@@ -311,7 +314,7 @@ impl TransRequest {
             }
             for (url, number) in urls.iter().zip(1..) {
                 let id = if urls.len() == 1 { id.clone() } else { format!("{id}-{number:02}") };
-                branches.push(Branch::new(id, payload.to_owned(), url.clone(), String::new()));
+                branches.push(Branch::new(id, payload.to_owned(), url.clone(), SecretUrl::default()));
             }
         }
         Ok(branches)
@@ -332,9 +335,9 @@ impl BranchRequest {
                 return Err(DtmError::Invalid("only tcc and xa transactions register branches".to_owned()));
             }
         };
-        let text = |field: &Option<String>| field.clone().unwrap_or_default();
+        let url = |field: &Option<SecretUrl>| field.clone().unwrap_or_default();
         let id = checked_id("branch_id", &self.branch_id)?.to_owned();
-        Ok((trans_type, Branch::new(id, text(&self.data), text(forward), text(undo))))
+        Ok((trans_type, Branch::new(id, self.data.clone().unwrap_or_default(), url(forward), url(undo))))
     }
 }
 
@@ -390,7 +393,7 @@ mod tests {
             "custom_data": null, "protocol": null, "timeout_to_fail": 0, "passthrough_headers": [],
         });
         body.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
-        let topics = Subscriptions::from([("t".to_owned(), vec!["x".to_owned(), "y".to_owned()])]);
+        let topics = Subscriptions::from([("t".to_owned(), vec!["x".into(), "y".into()])]);
         serde_json::from_value::<TransRequest>(body).unwrap().to_transaction(Status::Submitted, &topics, 0)
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use etcd_machine::{KeyRange, Need, Scope, Verb};
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use percent_encoding::percent_decode_str;
+use secret::{HIDDEN, SecretUrl};
 use serde_json::{Value, json};
 use service_kit::topics::{Accept, Subscriber, TIMEOUT_SECONDS_MAX};
 use service_kit::work::WorkCounts;
@@ -273,17 +274,15 @@ async fn subscribe(call: Call, _: Body) -> Reply {
         let refusal = "accept and timeout need cluster version 4; run `althing upgrade finalize`";
         return Err(DtmError::Invalid(refusal.to_owned()));
     }
-    call.commands().check_urls([subscriber.url.as_str()]).await?;
+    call.commands().check_urls([&subscriber.url]).await?;
     topics::subscribe(&call.records.0, text("topic"), &subscriber).await.map(success)
 }
 
 async fn unsubscribe(Call { dtm, caller, records, parameters, .. }: Call, _: Body) -> Reply {
     let topic = parameters.text("topic");
     permit(&caller, topic)?;
-    let may_hand_over = dtm.host.has(Feature::Subscriptions);
     let Unsubscribed { fate, messages } =
-        topics::unsubscribe(&records.0, topic, parameters.text("url"), may_hand_over, dtm.count_backlog)
-            .await?;
+        topics::unsubscribe(&dtm.host, &records.0, topic, parameters.text("url"), dtm.count_backlog).await?;
     let messages =
         messages.inspect_err(|error| tracing::warn!(topic, "cannot count a backlog: {error}")).ok();
     let mut answer = success(());
@@ -351,8 +350,14 @@ impl Parameters {
             let rule = || format!("timeout must be a number of seconds from 1 to {TIMEOUT_SECONDS_MAX}");
             seconds.ok_or_else(|| DtmError::Invalid(rule()))
         });
+        let url = SecretUrl::new(self.text("url"));
+        if url.has_placeholder() {
+            return Err(DtmError::Invalid(format!(
+                "{HIDDEN} only stands for a secret in listings; give the real one"
+            )));
+        }
         Ok(Subscriber {
-            url: self.text("url").to_owned(),
+            url,
             remark: self.text("remark").to_owned(),
             accept,
             timeout: timeout.transpose()?,

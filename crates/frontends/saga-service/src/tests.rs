@@ -216,8 +216,7 @@ fn transaction(trans_type: &str, steps: usize, mut body: Value, status: Status) 
 fn with_branches(trans_type: &str) -> Transaction {
     let mut transaction = transaction(trans_type, 0, json!({}), Status::Prepared);
     for id in ["01", "02"] {
-        let branch =
-            Branch::new(id.to_owned(), String::new(), "http://a/".to_owned(), "http://c/".to_owned());
+        let branch = Branch::new(id.to_owned(), String::new(), "http://a/".into(), "http://c/".into());
         transaction.register(transaction.trans_type, &branch).unwrap();
     }
     transaction

@@ -3,7 +3,7 @@
 use etcd_machine::{Compare, KeyValue, RangeRequest, Revision, TxnRequest};
 use serde_json::{Value, json};
 use service_kit::topics::{Subscriber, TOPICS, Topic};
-use service_kit::{ApiError, Step, Store, ops};
+use service_kit::{ApiError, Feature, Host, Step, Store, ops};
 
 use crate::error::DtmError;
 use crate::records;
@@ -17,7 +17,7 @@ pub type BacklogCounter = fn(&Store, &Topic, &Subscriber, Revision) -> Result<u6
 
 /// What has become of the messages that waited for a removed subscriber.
 pub(crate) struct Unsubscribed {
-    /// The field of the answer: `handed_over`, `kept` or `dropped`.
+    /// The field of the answer: `handed_over`, `kept` or `set_aside`; before cluster version 8 also `dropped`.
     pub fate: &'static str,
     pub messages: Result<u64, ApiError>,
 }
@@ -43,30 +43,57 @@ pub(crate) async fn subscribe(store: &Store, name: &str, subscriber: &Subscriber
     store.step(key(name)?, plan).await.map(drop)
 }
 
-/// Takes the URL as it was subscribed, or as it is shown. As in dtm, the topic stays until it is deleted.
+/// Removes a subscriber. As in dtm, it succeeds although messages wait, and the topic stays until it is deleted.
 pub(crate) async fn unsubscribe(
+    host: &Host,
     store: &Store,
     name: &str,
     url: &str,
-    may_hand_over: bool,
     count_backlog: BacklogCounter,
 ) -> Result<Unsubscribed, DtmError> {
+    let key = key(name)?;
+    // The count must cover every message that was committed before this request.
+    store.barrier().await.map_err(ApiError::from)?;
     let plan = |store: &Store| -> Result<_, DtmError> {
         let before = Topic::read_local(store, name)?;
-        let exact = before.subscribers.iter().position(|known| known.url == url);
-        let index = exact.or_else(|| before.subscribers.iter().position(|known| known.shown_url() == url));
-        let index = index.ok_or_else(|| ApiError::not_found("this url does not subscribe to the topic"))?;
+        let count = |subscriber: &Subscriber| count_backlog(store, &before, subscriber, store.revision());
+        // A backlog that cannot be counted may be there.
+        let is_empty = |backlog: &Result<u64, ApiError>| matches!(backlog, Ok(0));
         let mut topic = before.clone();
-        let removed = topic.subscribers.remove(index);
-        let fate = match may_hand_over && topic.hand_over(&removed) {
-            true => "handed_over",
-            false if topic.subscribers.is_empty() => "kept",
-            false => "dropped",
+        topic.departed.retain(|departed| !is_empty(&count(departed)));
+        let removed = topic.subscribers.remove(position_of(&before, url)?);
+        let messages = count(&removed);
+        let fate = if host.has(Feature::Subscriptions) && topic.hand_over(&removed) {
+            "handed_over"
+        } else if topic.subscribers.is_empty() {
+            "kept"
+        } else if host.has(Feature::DepartedSubscribers) {
+            if !is_empty(&messages) {
+                topic.set_backlog_aside(removed);
+            }
+            "set_aside"
+        } else {
+            "dropped"
         };
-        Ok(Step::Write(topic.to_write()?, (before, removed, fate)))
+        Ok(Step::Write(topic.to_write()?, Unsubscribed { fate, messages }))
     };
-    let (revision, (before, removed, fate)) = store.step(key(name)?, plan).await?;
-    Ok(Unsubscribed { fate, messages: count_backlog(store, &before, &removed, revision) })
+    Ok(store.step(key, plan).await?.1)
+}
+
+/// Finds a subscriber by its URL as it was subscribed, or as it is shown.
+fn position_of(topic: &Topic, url: &str) -> Result<usize, DtmError> {
+    if let Some(exact) = topic.subscribers.iter().position(|known| known.url.expose() == url) {
+        return Ok(exact);
+    }
+    let mut alike = topic.subscribers.iter().enumerate().filter(|(_, known)| known.url.to_string() == url);
+    match (alike.next(), alike.next()) {
+        (Some((position, _)), None) => Ok(position),
+        (None, _) => Err(ApiError::not_found("this url does not subscribe to the topic").into()),
+        (Some(_), Some(_)) => Err(DtmError::Invalid(
+            "several subscribers are shown with this url; give it as it was subscribed, or use `althing subscription remove`"
+                .to_owned(),
+        )),
+    }
 }
 
 pub(crate) async fn delete(store: &Store, topic: &str) -> Result<(), DtmError> {
@@ -123,7 +150,7 @@ fn key(topic: &str) -> Result<String, DtmError> {
 fn row(pair: &KeyValue) -> Result<Value, DtmError> {
     let Topic { name, subscribers, .. } = Topic::decode(pair)?;
     let shown = |it: Subscriber| Subscriber {
-        url: it.shown_url(),
+        url: it.url.to_string().into(),
         remark: it.remark,
         accept: it.accept,
         timeout: it.timeout,

@@ -6,7 +6,6 @@ use etcd_machine::{Need, Scope, Verb};
 use http::Request;
 use saga_core::{Status, Transaction};
 use serde_json::json;
-use service_kit::topics::without_password;
 use service_kit::work::{
     Work, WorkAction, WorkFilter, WorkKind, WorkListing, WorkSource, WorkState, WorkVerb, fork_id,
 };
@@ -90,7 +89,7 @@ fn describe(saga: &Transaction) -> Work {
 fn waits_for(saga: &Transaction) -> String {
     let calls = saga.pending().into_iter().map(|target| saga.callback(target));
     let worst = calls.max_by_key(|call| call.retry.as_ref().map(|retry| retry.doublings));
-    match worst.map(|call| (without_password(&call.url), &call.retry)) {
+    match worst.map(|call| (&call.url, &call.retry)) {
         Some((url, Some(retry))) => format!("{url}: {}", retry.last_error),
         Some((url, None)) if saga.status != Status::Prepared => format!("its call to {url}"),
         _ => "its client to submit or abort it".to_owned(),

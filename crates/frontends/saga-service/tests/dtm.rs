@@ -260,7 +260,7 @@ async fn a_call_to_a_subscriber_has_its_type_and_trace_and_returns_retry_after()
         (true, "a,b", None, "text/plain; charset=utf-8"),
         (true, "[1]", None, "application/json"),
     ] {
-        let subscriber = &Subscriber { url: test.url("busy"), detects_text, ..Subscriber::default() };
+        let subscriber = &Subscriber { url: test.url("busy").into(), detects_text, ..Subscriber::default() };
         let message =
             &Message { content_type: chosen.map(str::to_owned), trace: trace.clone(), ..message(body) };
         let error =
@@ -279,7 +279,7 @@ async fn only_an_empty_text_falls_back_to_get_and_only_without_a_handler_for_pos
         ("ok", "", "POST", true),
         ("flaky", "", "POST", false),
     ] {
-        let subscriber = &Subscriber { url: test.url(path), ..Subscriber::default() };
+        let subscriber = &Subscriber { url: test.url(path).into(), ..Subscriber::default() };
         let message = &message(body);
         let sent = test.outlet().call(Call { subscriber, number: 0, message, is_extra: true }).await;
         let calls = test.calls();
@@ -293,7 +293,7 @@ async fn unsubscribe_says_what_became_of_the_backlog() {
     let test = Test::start().await;
     let query = |login, path| format!("subscribe?topic=t&url=http://shop:{login}@{}/{path}", test.address);
     let steps =
-        [(query("old", "a"), "handed_over"), (query("old", "b"), "dropped"), (query("new", "a"), "kept")];
+        [(query("old", "a"), "handed_over"), (query("old", "b"), "set_aside"), (query("new", "a"), "kept")];
     for (subscribe, _) in &steps {
         test.get(subscribe).await;
     }
@@ -304,6 +304,38 @@ async fn unsubscribe_says_what_became_of_the_backlog() {
             json!({ "dtm_result": "SUCCESS", fate: BACKLOG })
         );
         assert!(test.subscribers().last().is_none_or(|heir| heir.inherits == old));
+    }
+    let departed = Topic::read_local(&test.cluster.host.system().unwrap(), "t").unwrap().departed;
+    let urls = Vec::from_iter(departed.iter().map(|it| it.url.expose()));
+    assert_eq!(urls, [format!("http://shop:xxxxx@{}/b", test.address)]);
+}
+
+#[sim_test::test]
+async fn a_url_as_it_is_shown_unsubscribes_only_if_it_fits_one_subscriber() {
+    let test = Test::start().await;
+    let change = async |verb: &str, code: &str| {
+        test.get(&format!("{verb}?topic=t&url={}%3Fcode={code}", test.url("ok"))).await.to_string()
+    };
+    for code in ["first", "second"] {
+        change("subscribe", code).await;
+    }
+    assert!(change("subscribe", "xxxxx").await.contains("the real one"));
+    assert!(change("unsubscribe", "xxxxx").await.contains("several subscribers"));
+    for code in ["first", "xxxxx"] {
+        assert!(change("unsubscribe", code).await.contains("SUCCESS"), "{code}");
+    }
+    assert!(test.subscribers().is_empty());
+}
+
+#[sim_test::test]
+async fn the_headers_of_a_message_follow_a_redirect_only_on_their_host() {
+    let test = Test::start().await;
+    let message = &Message { headers: [("X-Tenant".to_owned(), "acme".to_owned())].into(), ..message("1") };
+    for (path, redirected) in [("moved", "POST /ok acme 1"), ("moved-away", "POST /ok  1")] {
+        let url = format!("http://shop:secret@{}/{path}", test.address).into();
+        let subscriber = &Subscriber { url, ..Subscriber::default() };
+        test.outlet().call(Call { subscriber, number: 0, message, is_extra: false }).await.unwrap();
+        assert_eq!(test.calls()[1], redirected);
     }
 }
 
@@ -427,7 +459,7 @@ fn start_dtm(cluster: &TestCluster) -> Arc<Dtm> {
     Dtm::start(&cluster.host, Duration::from_secs(3600), Arc::new(|| None), |_, _, _, _| Ok(BACKLOG))
 }
 
-/// `/moved` redirects, `/refuse` answers 409, `/accepted` 202, `/flaky` 500 until it is healthy, and anything else 200.
+/// `/moved` redirects, `/moved-away` does so to another name of this host, `/refuse` answers 409, `/accepted` 202, `/flaky` 500 until it is healthy, and anything else 200.
 /// `/busy` answers 429 with the request's content type and trace, and `/get-only` answers 405 to other methods.
 #[derive(Default)]
 struct Service {
@@ -454,6 +486,12 @@ impl Service {
                     .header("location", "ok")
                     .body(full_body(""))
                     .expect("a response"));
+            }
+            "/moved-away" => {
+                let host = head.headers["host"].to_str().expect("text").replace("127.0.0.1", "localhost");
+                let response =
+                    http::Response::builder().status(307).header("location", format!("http://{host}/ok"));
+                return Ok(response.body(full_body("")).expect("a response"));
             }
             "/busy" => {
                 let echoed =

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Uri, header};
+use secret::Secret;
 use service_kit::{Host, OutboundError};
 use trace_spans::Recorder;
 
@@ -25,13 +26,13 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// Where spans are posted, and with which headers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExportUrl {
-    uri: Uri,
+    uri: Secret<Uri>,
     headers: HeaderMap,
 }
 
 impl ExportUrl {
     fn new(uri: Uri) -> ExportUrl {
-        ExportUrl { uri, headers: HeaderMap::new() }
+        ExportUrl { uri: uri.into(), headers: HeaderMap::new() }
     }
 
     /// Adds a header for each line of the form `Name: value`. Empty lines and `#` comments are skipped.
@@ -120,7 +121,7 @@ impl Exporter {
     }
 
     async fn post(&self, body: Bytes) -> Result<(), Failure> {
-        let request = Request::post(&self.url.uri).header(header::CONTENT_TYPE, PROTOBUF);
+        let request = Request::post(self.url.uri.expose()).header(header::CONTENT_TYPE, PROTOBUF);
         let mut request = request.body(body).expect("a parsed URL and a constant header");
         request.headers_mut().extend(self.url.headers.clone());
         let response = self.host.outbound().http(request, TIMEOUT).await.map_err(|error| {
@@ -153,7 +154,7 @@ mod tests {
 
     #[test]
     fn a_url_without_a_path_gets_the_standard_one() {
-        let url = |text: &str| text.parse::<ExportUrl>().map(|url| url.uri.to_string());
+        let url = |text: &str| text.parse::<ExportUrl>().map(|url| url.uri.expose().to_string());
         assert_eq!(url("http://collector:4318").unwrap(), "http://collector:4318/v1/traces");
         assert_eq!(url("https://collector/otlp/v1/traces").unwrap(), "https://collector/otlp/v1/traces");
         assert!(url("collector:4317").is_err() && url("grpc://collector:4317").is_err());

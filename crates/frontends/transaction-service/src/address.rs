@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
 use schemars::JsonSchema;
+use secret::Secret;
 use serde::Serialize;
 use url::{Host, Url};
 
@@ -69,7 +70,7 @@ pub struct Address {
     /// Names and ports; at least one.
     pub hosts: Vec<(String, u16)>,
     pub user: String,
-    pub password: Option<String>,
+    pub password: Option<Secret>,
     pub database: String,
     pub channel_binding: ChannelBinding,
     /// The methods by which PostgreSQL may ask for the login, as libpq names them.
@@ -120,7 +121,7 @@ impl Address {
             needs_version_7: false,
             hosts,
             user: decode(url.username())?,
-            password: url.password().map(decode).transpose()?,
+            password: url.password().map(decode).transpose()?.map(Secret::new),
             database: decode(url.path().trim_start_matches('/'))?,
             channel_binding: ChannelBinding::Prefer,
             login_methods: LOGIN_METHODS.into(),
@@ -196,7 +197,7 @@ impl Address {
         }
         match (name, word.as_str()) {
             ("user", _) => self.user = value.to_owned(),
-            ("password", _) => self.password = Some(value.to_owned()),
+            ("password", _) => self.password = Some(value.into()),
             ("dbname", _) => self.database = value.to_owned(),
             ("applicationname", _) => self.application_name = value.to_owned(),
             ("options", _) if is_postgres => self.options += &format!(" {value}"),
@@ -331,14 +332,14 @@ mod tests {
     fn the_password_is_decoded_and_never_shown() {
         let address = Address::parse("postgres://app:s%40c,ret@[::1]/shop?sslmode=require", false).unwrap();
         assert_eq!(address.hosts, [("::1".to_owned(), 5432)]);
-        assert_eq!((address.password.as_deref(), address.is_extended), (Some("s@c,ret"), false));
+        assert_eq!((&address.password, address.is_extended), (&Some("s@c,ret".into()), false));
         assert_eq!(address.redacted(), "postgres://app@[::1]/shop?sslmode=require");
         assert_eq!(Address::parse("https://token@pay/tx", false).unwrap().redacted(), "https://pay/tx");
 
         let jdbc =
             Address::parse("jdbc:postgresql://a:1,[::2],c:3/shop?user=app&password=secret", false).unwrap();
         assert_eq!(jdbc.hosts, [("a".to_owned(), 1), ("::2".to_owned(), 5432), ("c".to_owned(), 3)]);
-        assert_eq!(jdbc.password.as_deref(), Some("secret"));
+        assert_eq!(jdbc.password, Some("secret".into()));
         assert_eq!(jdbc.redacted(), "postgresql://a:1,[::2],c:3/shop?user=app");
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use etcd_machine::{Need, Scope, Verb};
+use secret::{Secret, SecretUrl};
 use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Host, Identity};
 
@@ -13,15 +14,16 @@ use crate::participant::{BranchError, ErrorKind, Participant};
 use crate::service::Service;
 use crate::sql::{Endpoint, Mysql, Postgres, Settings};
 
-/// A resource's row. It has no `Debug`, because the URL holds the password.
+/// A resource's row.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Resource {
-    pub url: String,
+    #[serde(serialize_with = "secret::exposed")]
+    pub url: SecretUrl,
     /// CA certificates, in PEM.
     pub ca: Option<String>,
     /// A certificate chain and its key, in PEM.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub client_certificate: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "secret::exposed")]
+    pub client_certificate: Option<Secret>,
     /// Who may use it, besides `root`.
     pub roles: BTreeSet<String>,
     /// Those of the roles whose [grant](crate::grants) ends with them.
@@ -39,7 +41,7 @@ pub struct Resource {
 
 impl Resource {
     pub fn address(&self) -> Result<Address, BranchError> {
-        Address::parse(&self.url, self.ca.is_some())
+        Address::parse(self.url.expose(), self.ca.is_some())
             .map_err(|error| BranchError::new(ErrorKind::Invalid, error))
     }
 
@@ -75,7 +77,7 @@ impl Resource {
                 host.clone(),
                 address,
                 self.ca.as_deref(),
-                self.client_certificate.as_deref(),
+                self.client_certificate.as_ref().map(|pem| pem.expose().as_str()),
                 self.settings(),
             )
         };
@@ -107,7 +109,7 @@ mod tests {
     #[test]
     fn a_replacement_stays_encrypted_unless_its_url_says_otherwise() {
         let resource = |url: &str, ca: Option<&str>| Resource {
-            url: url.to_owned(),
+            url: url.into(),
             ca: ca.map(str::to_owned),
             ..Resource::default()
         };

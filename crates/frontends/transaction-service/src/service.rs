@@ -50,7 +50,8 @@ struct Message {
 
 impl Service {
     pub fn new(outbound: Outbound, address: &Address) -> Service {
-        let login = format!("{}:{}", address.user, address.password.as_deref().unwrap_or_default());
+        let password = address.password.clone().unwrap_or_default();
+        let login = format!("{}:{}", address.user, password.expose());
         let authorization = (login != ":").then(|| format!("Basic {}", BASE64_STANDARD.encode(login)).into());
         Service { outbound, base_url: address.redacted().trim_end_matches('/').into(), authorization }
     }

@@ -307,7 +307,12 @@ impl Traced for Message {
 fn new_record(env: &Env, saga: usize) -> Transaction {
     let branch = |node| {
         let name = service_name(node);
-        Branch::new(name.to_owned(), String::new(), format!("{name}/book"), format!("{name}/cancel"))
+        Branch::new(
+            name.to_owned(),
+            String::new(),
+            format!("{name}/book").into(),
+            format!("{name}/cancel").into(),
+        )
     };
     Transaction {
         owner: None,
@@ -325,7 +330,7 @@ fn new_record(env: &Env, saga: usize) -> Transaction {
             retry_limit: None,
             delay_seconds: 0,
             is_concurrent: false,
-            headers: BTreeMap::new(),
+            headers: BTreeMap::new().into(),
             custom_data: String::new(),
         },
         check_back: Callback::default(),

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use etcd_machine::{AuthError, KvError, Need, Scope, Verb};
-use gateway_routes::Spec;
+use gateway_routes::{Spec, secrets};
 use http::{Request, Response, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use service_kit::{ApiError, Host, Identity, Route, StoreError, json};
+use service_kit::{ApiError, Feature, Host, Identity, Route, StoreError, json};
 use serving::http::Body;
 use serving::routes::{Access, Outcome, handler, path_parameter};
 use trace_spans::FixedRecord;
@@ -86,7 +86,8 @@ impl Api {
         self.host.provide_system(request.headers()).await?;
         let (revision, all) = routes::list(&self.host.system()?).await?;
         let may_read = caller.filter_in(Scope::Routes, Verb::Read)?;
-        let visible: Vec<_> = all.iter().filter(|(name, _)| may_read(name)).map(|(_, spec)| spec).collect();
+        let visible: Vec<_> =
+            all.into_iter().filter(|(name, _)| may_read(name)).map(|(_, spec)| self.shown(spec)).collect();
         Ok(json::ok(&json!({ "revision": revision, "routes": visible })))
     }
 
@@ -94,7 +95,13 @@ impl Api {
         let name = &path_parameter(&request, "name").to_owned();
         may_read(&caller, name)?;
         self.host.provide_system(request.headers()).await?;
-        routes::get(&self.host.system()?, name).await?.as_ref().map(json::ok).ok_or_else(|| no_route(name))
+        let spec = routes::get(&self.host.system()?, name).await?.ok_or_else(|| no_route(name))?;
+        Ok(json::ok(&self.shown(spec)))
+    }
+
+    /// While a member of 0.8.0 can be in the cluster, a route that is written back through it would lose its secrets.
+    fn shown(&self, spec: Spec) -> Spec {
+        if self.host.has(Feature::HiddenRouteSecrets) { secrets::hide(spec) } else { spec }
     }
 
     async fn put(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {

@@ -17,6 +17,7 @@ pub mod path;
 mod reader;
 mod real_ip;
 mod rules;
+pub mod secrets;
 mod site;
 mod template;
 mod values;

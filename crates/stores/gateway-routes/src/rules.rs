@@ -307,7 +307,7 @@ pub fn join_words(words: &[impl AsRef<str>]) -> String {
     words.iter().map(|word| quoted(word.as_ref())).collect::<Vec<_>>().join(" ")
 }
 
-fn split_words(text: &str) -> Result<Vec<String>, String> {
+pub(crate) fn split_words(text: &str) -> Result<Vec<String>, String> {
     let (mut words, mut chars) = (Vec::new(), text.chars().peekable());
     while let Some(first) = chars.find(|c| !c.is_whitespace()) {
         let mut word = String::new();

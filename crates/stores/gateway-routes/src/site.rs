@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use http::{HeaderName, HeaderValue, StatusCode, Uri, header};
 use ipnet::IpNet;
+use secret::Secret;
 use serde_json::Value;
 
 use crate::files::Files;
@@ -76,7 +77,7 @@ pub struct BasicAuth {
     pub challenge: HeaderValue,
     pub file: Option<PathBuf>,
     /// Lines as in that file.
-    pub users: Vec<String>,
+    pub users: Secret<Vec<String>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -240,9 +241,9 @@ impl BasicAuth {
         let auth = BasicAuth {
             challenge: fields.get("basic_auth_realm", challenge)?,
             file: fields.optional("basic_auth_file", values::file_path)?,
-            users: fields.list("basic_auth_users", LINES_MAX, user)?,
+            users: fields.list("basic_auth_users", LINES_MAX, user)?.into(),
         };
-        Ok((auth.file.is_some() || !auth.users.is_empty()).then_some(auth))
+        Ok((auth.file.is_some() || !auth.users.expose().is_empty()).then_some(auth))
     }
 }
 
@@ -303,7 +304,9 @@ fn location(text: &str) -> Result<Template, String> {
 }
 
 fn header_rule(text: &str) -> Result<HeaderRule, String> {
-    let (name, value) = text.split_once(':').ok_or_else(|| format!("{text:?} is not NAME: VALUE"))?;
+    // A line without its colon may have one in its value. No error quotes that, since it may be a secret.
+    let parts = text.split_once(':').filter(|(name, _)| !name.trim().contains(' '));
+    let (name, value) = parts.ok_or("a line is not NAME: VALUE")?;
     let spelling = name.trim().to_owned();
     let (name, value) = (header_name(name.trim())?, Template::parse(value.trim())?);
     let is_constant = matches!(value.parts[..], [] | [Part::Text(_)]);

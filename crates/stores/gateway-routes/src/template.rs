@@ -68,7 +68,7 @@ pub enum Part {
 impl Template {
     /// Reads text that has to fit a header.
     pub(crate) fn parse(text: &str) -> Result<Template, String> {
-        HeaderValue::from_str(text).map_err(|_| format!("{text:?} has a control character"))?;
+        HeaderValue::from_str(text).map_err(|_| "has a control character")?;
         Template::parse_body(text)
     }
 

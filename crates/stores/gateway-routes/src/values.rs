@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use http::{HeaderName, Uri};
 use ipnet::IpNet;
+use secret::SecretUrl;
 
 use crate::{FixedBackend, KeySource, Place};
 
@@ -233,6 +234,6 @@ pub(crate) fn fixed_backend(text: &str) -> Result<FixedBackend, String> {
             port.parse().ok().filter(|port| *port > 0)?,
         ))
     });
-    let place = place.ok_or_else(|| format!("{text:?} is not HOST:PORT or unix:PATH"))?;
+    let place = place.ok_or_else(|| format!("{:?} is not HOST:PORT or unix:PATH", SecretUrl::new(text)))?;
     Ok(FixedBackend { place, authority: address.to_owned(), weight })
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use secret::{Secret, SecretUrl};
 use serde::{Deserialize, Serialize};
 
 /// The id of a node's maintenance check.
@@ -249,13 +250,16 @@ pub enum CheckKind {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HttpCheck {
     /// An `http://` or `https://` URL.
-    pub url: String,
+    #[serde(serialize_with = "secret::exposed")]
+    pub url: SecretUrl,
     /// The request method.
     pub method: String,
     /// Request headers.
-    pub headers: BTreeMap<String, Vec<String>>,
+    #[serde(serialize_with = "secret::exposed")]
+    pub headers: Secret<BTreeMap<String, Vec<String>>>,
     /// The request body.
-    pub body: String,
+    #[serde(serialize_with = "secret::exposed")]
+    pub body: Secret,
     /// Whether a redirect is a failure instead of being followed.
     #[serde(default)]
     pub disable_redirects: bool,

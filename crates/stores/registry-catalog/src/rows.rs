@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use etcd_machine::{KeyValue, Revision};
+use secret::Secret;
 use serde::{Deserialize, Serialize};
 
 use crate::{Check, CheckKind, Instance, Key, Node};
@@ -75,17 +76,24 @@ impl Row {
     /// # Errors
     /// If something other than the registry wrote it.
     pub fn decode(pair: &KeyValue) -> Result<Row, RowError> {
-        let row: Row = serde_json::from_slice(&pair.value)?;
+        let mut row: Row = serde_json::from_slice(&pair.value)?;
+        // Releases up to 0.8.0 wrote the whole URL into the output, which every user may read.
+        if let Row::Check(Check { kind: CheckKind::Http(request), output, .. }) = &mut row
+            && output.contains(request.url.expose())
+        {
+            *output = output.replace(request.url.expose(), &request.url.to_string());
+        }
         if RowKey::decode(&pair.key) == Some(row.key()) { Ok(row) } else { Err(RowError::WrongKey) }
     }
 }
 
-/// A stored value for a reader that runs no checks. The headers and body of an HTTP check may hold credentials, and are left out.
+/// A stored value for a reader that runs no checks. The headers and body of an HTTP check, and its URL's secrets, are left out.
 pub fn without_credentials(pair: &KeyValue) -> Bytes {
     let Ok(Row::Check(mut check)) = Row::decode(pair) else { return pair.value.clone() };
     if let CheckKind::Http(request) = &mut check.kind {
-        request.headers.clear();
-        request.body.clear();
+        request.url = request.url.to_string().into();
+        request.headers = Secret::default();
+        request.body = Secret::default();
     }
     Row::Check(check).encode()
 }

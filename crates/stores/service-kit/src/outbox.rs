@@ -7,6 +7,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use futures_util::future::BoxFuture;
+use secret::SecretUrl;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -167,7 +168,7 @@ pub trait Outlet: Send + Sync {
 /// Delivers to the subscribers of topics. As an [`Outlet`], it takes the messages of cluster version 3.
 pub trait Topics: Outlet {
     /// Refuses a URL that may not be called.
-    fn check_url<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Result<(), ApiError>>;
+    fn check_url<'a>(&'a self, url: &'a SecretUrl) -> BoxFuture<'a, Result<(), ApiError>>;
 
     /// Calls a subscriber once.
     fn call<'a>(&'a self, call: Call<'a>) -> BoxFuture<'a, Result<(), CallError>>;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use etcd_machine::{Compare, KeyValue, Revision, TxnRequest};
 use futures_util::future::BoxFuture;
+use secret::{HIDDEN, SecretUrl};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use url::Url;
@@ -18,8 +19,6 @@ pub const TOPICS: &str = "dtm/topics/";
 pub const TOPIC_CHARS_MAX: usize = 64;
 /// The longest time-out of a subscriber.
 pub const TIMEOUT_SECONDS_MAX: u32 = 600;
-/// What is shown in the place of a password.
-pub const HIDDEN: &str = "xxxxx";
 
 const VERSION: u32 = 1;
 const TIMEOUT_SECONDS_DEFAULT: u32 = 3;
@@ -30,12 +29,14 @@ const SUBSCRIBER_BYTES_MAX: usize = 2048;
 const INHERITED_MAX: usize = 16;
 
 /// A topic as it was read. One that does not exist has no subscribers.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Topic {
     /// Its name.
     pub name: String,
     /// In the order in which they subscribed.
     pub subscribers: Vec<Subscriber>,
+    /// Those that have left with a backlog, which the outbox sets aside. They get no calls. Needs `Feature::DepartedSubscribers`.
+    pub departed: Vec<Subscriber>,
     revision: Revision,
 }
 
@@ -43,6 +44,8 @@ pub struct Topic {
 struct Row {
     version: u32,
     subscribers: Vec<Subscriber>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    departed: Vec<Subscriber>,
 }
 
 /// One subscription, as it is stored. Its options apply to the outbox's messages; those of dtm's own API keep dtm's rules.
@@ -50,8 +53,9 @@ struct Row {
 /// The fields from `accept` on need `Feature::OutboxCursors`, and those from `name` on need `Feature::Subscriptions`.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Subscriber {
-    /// What is called. It may hold a password.
-    pub url: String,
+    /// What is called.
+    #[serde(serialize_with = "secret::exposed")]
+    pub url: SecretUrl,
     /// A note for people.
     pub remark: String,
     /// Which answers mean that it has taken a message.
@@ -84,6 +88,9 @@ pub struct Subscriber {
     /// Whether a message that is not JSON is sent as `text/plain`. dtm labels everything as JSON.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub detects_text: bool,
+    /// Whether it is one of [`Topic::departed`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_departed: bool,
 }
 
 /// Which answers of a subscriber are a success.
@@ -111,17 +118,17 @@ impl Topic {
     pub fn read_local(system: &Store, name: &str) -> Result<Topic, ApiError> {
         match system.get_local(Topic::key(name))? {
             Some(row) => Topic::decode(&row),
-            None => Ok(Topic { name: name.to_owned(), subscribers: Vec::new(), revision: 0 }),
+            None => Ok(Topic { name: name.to_owned(), ..Topic::default() }),
         }
     }
 
     /// Decodes a row below [`TOPICS`].
     pub fn decode(row: &KeyValue) -> Result<Topic, ApiError> {
         let stored = serde_json::from_slice::<Row>(&row.value).ok().filter(|it| it.version == VERSION);
-        let Row { subscribers, .. } = stored
+        let Row { subscribers, departed, .. } = stored
             .ok_or_else(|| ApiError::internal("the topic's record is damaged, or of a newer version"))?;
         let name = String::from_utf8_lossy(&row.key[TOPICS.len()..]).into_owned();
-        Ok(Topic { name, subscribers, revision: row.mod_revision })
+        Ok(Topic { name, subscribers, departed, revision: row.mod_revision })
     }
 
     /// The key of a topic's row.
@@ -137,7 +144,8 @@ impl Topic {
     /// The write that stores the subscribers, unless the topic has changed since it was read.
     pub fn to_write(&self) -> Result<TxnRequest, ApiError> {
         self.check_limits()?;
-        let row = Row { version: VERSION, subscribers: self.subscribers.clone() };
+        let row =
+            Row { version: VERSION, subscribers: self.subscribers.clone(), departed: self.departed.clone() };
         let value = serde_json::to_vec(&row).expect("a topic has only text keys");
         let success = vec![ops::put(Topic::key(&self.name), value)];
         Ok(TxnRequest { compare: vec![self.unchanged()], success, failure: Vec::new() })
@@ -159,6 +167,12 @@ impl Topic {
         true
     }
 
+    /// Has the outbox set a removed subscription's backlog aside, under its name. The row forgets the secrets of its URL.
+    pub fn set_backlog_aside(&mut self, mut removed: Subscriber) {
+        removed.set_url(removed.url.to_string().into());
+        self.departed.push(Subscriber { has_departed: true, ..removed });
+    }
+
     fn check_limits(&self) -> Result<(), ApiError> {
         if self.subscribers.len() > SUBSCRIBERS_MAX {
             return Err(ApiError::invalid(format_args!("a topic has at most {SUBSCRIBERS_MAX} subscribers")));
@@ -166,7 +180,7 @@ impl Topic {
         if self
             .subscribers
             .iter()
-            .any(|it| it.url.is_empty() || it.url.len() + it.remark.len() > SUBSCRIBER_BYTES_MAX)
+            .any(|it| it.url.is_empty() || it.url.expose().len() + it.remark.len() > SUBSCRIBER_BYTES_MAX)
         {
             return Err(ApiError::invalid(format_args!(
                 "a subscriber needs a url, which with its remark has at most {SUBSCRIBER_BYTES_MAX} bytes"
@@ -184,24 +198,21 @@ impl Subscriber {
 
     /// Its name within the topic. A subscription of dtm's API gets a derived name, which does not depend on its password.
     pub fn name(&self) -> String {
-        self.name.clone().unwrap_or_else(|| format!("dtm-{}", &self.digest(&self.shown_url())[..8]))
+        self.name
+            .clone()
+            .unwrap_or_else(|| format!("dtm-{}", &self.digest(&source_of_name(self.url.expose()))[..8]))
     }
 
     /// The key of its cursor in the topic's log.
     pub fn cursor(&self) -> String {
-        self.cursor.clone().unwrap_or_else(|| self.digest(&self.url))
+        self.cursor.clone().unwrap_or_else(|| self.digest(self.url.expose()))
     }
 
     /// Changes the URL, and keeps the name and the cursor.
-    pub fn set_url(&mut self, url: String) {
+    pub fn set_url(&mut self, url: SecretUrl) {
         self.name = Some(self.name());
         self.cursor = Some(self.cursor());
         self.url = url;
-    }
-
-    /// The URL without its password.
-    pub fn shown_url(&self) -> String {
-        without_password(&self.url)
     }
 
     /// How long an answer may take.
@@ -221,8 +232,8 @@ impl Subscriber {
     }
 }
 
-/// A URL as it may be shown. A user name without a password may be a token.
-pub fn without_password(text: &str) -> String {
+/// The URL without its password or token. Dead letters are stored under a derived name, so this cannot follow how URLs are shown.
+fn source_of_name(text: &str) -> String {
     let hide = |mut url: Url| {
         match url.password() {
             Some(_) => url.set_password(Some(HIDDEN)).ok()?,
@@ -234,8 +245,8 @@ pub fn without_password(text: &str) -> String {
     Url::parse(text).ok().and_then(hide).unwrap_or_else(|| text.to_owned())
 }
 
-fn without_login(text: &str) -> Option<Url> {
-    let mut url = Url::parse(text).ok()?;
+fn without_login(url: &SecretUrl) -> Option<Url> {
+    let mut url = Url::parse(url.expose()).ok()?;
     url.set_password(None).and(url.set_username("")).ok()?;
     Some(url)
 }
@@ -250,14 +261,26 @@ mod tests {
         let mut subscriber: Subscriber = serde_json::from_str(stored).unwrap();
         assert_eq!(serde_json::to_string(&subscriber).unwrap(), stored);
         let name = subscriber.name();
-        subscriber.set_url("http://elsewhere/".to_owned());
+        subscriber.set_url("http://elsewhere/".into());
         assert_eq!(subscriber.cursor(), "16b7060d37eaf42dac2b84ccfc78cdfe");
         assert_eq!(subscriber.name(), name);
     }
 
     #[test]
+    fn a_derived_name_is_that_of_earlier_releases_and_outlasts_the_subscription() {
+        let stored = r#"{"url":"http://a:swordfish@c/?code=swordfish","remark":"","id":7}"#;
+        let subscriber: Subscriber = serde_json::from_str(stored).unwrap();
+        let mut topic = Topic::default();
+        topic.set_backlog_aside(subscriber.clone());
+        let departed = &topic.departed[0];
+        assert_eq!([subscriber.name(), departed.name()], ["dtm-1307dbc2"; 2]);
+        assert_eq!(departed.cursor(), subscriber.cursor());
+        assert!(!departed.url.expose().contains("swordfish"));
+    }
+
+    #[test]
     fn only_a_url_that_differs_in_nothing_but_its_login_inherits_a_backlog() {
-        let at = |url: &str| Subscriber { url: url.to_owned(), ..Subscriber::default() };
+        let at = |url: &str| Subscriber { url: url.into(), ..Subscriber::default() };
         for (url, inherits) in [
             ("http://shop:new@mailer/a", true),
             ("http://token@mailer/a", true),
@@ -265,7 +288,7 @@ mod tests {
             ("http://shop:old@mailer/b", false),
             ("http://shop:old@mailer:81/a", false),
         ] {
-            let mut topic = Topic { name: "t".to_owned(), subscribers: vec![at(url)], revision: 0 };
+            let mut topic = Topic { subscribers: vec![at(url)], ..Topic::default() };
             assert_eq!(topic.hand_over(&at("http://shop:old@mailer/a")), inherits, "{url}");
         }
     }

@@ -1,6 +1,7 @@
 //! Endpoints as etcdctl takes them: `HOST:PORT`, with or without `http://` or `https://`, and Unix sockets.
 
 use report::failure::Failure;
+use secret::SecretUrl;
 
 /// What the address of a Unix socket starts with.
 const UNIX: &str = "unix://";
@@ -22,7 +23,7 @@ pub fn is_unix(address: &str) -> bool {
 pub fn authority(endpoint: &str) -> Result<String, Failure> {
     let endpoint = endpoint.trim();
     let wrong = |why: &str| {
-        Failure::new(format_args!("endpoint {endpoint:?} {why}")).next(
+        Failure::new(format_args!("endpoint {:?} {why}", SecretUrl::new(endpoint))).next(
             "--endpoints 127.0.0.1:2379, https://HOST:PORT or unix://PATH; separate several with commas",
         )
     };
@@ -39,6 +40,9 @@ pub fn authority(endpoint: &str) -> Result<String, Failure> {
     let rest = rest.unwrap_or(endpoint).trim_end_matches('/');
     if rest.contains(|c: char| c.is_whitespace() || c == ';') {
         return Err(wrong("contains a space or a semicolon"));
+    }
+    if rest.contains('@') {
+        return Err(wrong("has a login, which belongs in --user"));
     }
     if rest.contains('/') {
         return Err(wrong("has a path"));

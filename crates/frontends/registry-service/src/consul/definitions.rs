@@ -366,7 +366,7 @@ fn with_default_host(address: &str) -> String {
     if address.starts_with(':') { format!("127.0.0.1{address}") } else { address.to_owned() }
 }
 
-/// Escapes what Go would, and moves `user:password@` to a header: every user may read a check's URL, but not its headers.
+/// Escapes what Go would, and moves `user:password@` to a header, which is how Go sends it.
 fn request_url(text: &str, headers: &mut BTreeMap<String, Vec<String>>) -> String {
     let mut url = match (Url::parse(text), text.split_once("://")) {
         (Ok(url), _) => url,
@@ -401,10 +401,10 @@ fn check_kind(fields: &mut Fields) -> Result<CheckKind, ApiError> {
         (None, Some(url), _, _, Some(schedule)) => (
             "HTTP",
             CheckKind::Http(HttpCheck {
-                url: request_url(&url, &mut headers),
+                url: request_url(&url, &mut headers).into(),
                 method,
-                headers,
-                body,
+                headers: headers.into(),
+                body: body.into(),
                 disable_redirects,
                 tls_skip_verify,
                 schedule,

@@ -66,7 +66,7 @@ pub(crate) fn target(kind: &CheckKind) -> Option<(String, u16)> {
             (address.parse::<Uri>().ok().filter(|uri| uri.scheme().is_none())?, None)
         }
         CheckKind::Http(http) => {
-            let uri: Uri = http.url.parse().ok()?;
+            let uri: Uri = http.url.expose().parse().ok()?;
             let port = match uri.scheme_str()? {
                 "http" => 80,
                 "https" => 443,
@@ -133,16 +133,16 @@ async fn probe_http(outbound: &Outbound, check: &HttpCheck, deadline: Instant) -
 
 /// The request that follows a redirect. Headers may hold credentials, so they stay with their origin.
 fn redirected(mut check: HttpCheck, code: StatusCode, location: &str) -> Result<HttpCheck, Failure> {
-    let from = Url::parse(&check.url)?;
+    let from = Url::parse(check.url.expose())?;
     let to = from.join(location)?;
     if to.origin() != from.origin() {
-        check.headers.clear();
+        check.headers.expose_mut().clear();
     }
     if !matches!(code, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT) {
         check.method = Method::GET.to_string();
-        check.body.clear();
+        check.body.expose_mut().clear();
     }
-    Ok(HttpCheck { url: to.into(), ..check })
+    Ok(HttpCheck { url: String::from(to).into(), ..check })
 }
 
 /// The response's body is discarded: every user can see a check's output, and the body may not be meant for them.
@@ -151,15 +151,15 @@ async fn send_http(
     check: &HttpCheck,
     deadline: Instant,
 ) -> Result<Response<()>, Failure> {
-    let uri: Uri = check.url.parse()?;
+    let uri: Uri = check.url.expose().parse()?;
     let path = format!("{}{}", uri.path(), uri.query().map(|query| format!("?{query}")).unwrap_or_default());
     let mut request = Request::builder().method(check.method.as_str()).uri(path);
-    for (name, values) in &check.headers {
+    for (name, values) in check.headers.expose() {
         for value in values {
             request = request.header(name, value);
         }
     }
-    let mut request = request.body(Full::new(Bytes::from(check.body.clone())))?;
+    let mut request = request.body(Full::new(Bytes::from(check.body.expose().clone())))?;
     let authority = uri.authority().map_or("", |authority| authority.as_str());
     let headers = request.headers_mut();
     headers.entry(header::HOST).or_insert(HeaderValue::from_str(authority)?);

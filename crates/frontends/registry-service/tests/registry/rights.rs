@@ -44,7 +44,7 @@ async fn a_user_changes_only_the_services_that_their_role_covers() {
 #[sim_test::test]
 async fn a_checks_credentials_are_hidden_from_users_that_run_no_checks() {
     let (cluster, anonymous) = start().await;
-    let check = json!({ "HTTP": "http://127.0.0.1:1/", "Header": { "Token": ["secret"] }, "Body": "secret", "Interval": "1h" });
+    let check = json!({ "HTTP": "http://127.0.0.1:1/?token=secret", "Header": { "Token": ["secret"] }, "Body": "secret", "Interval": "1h" });
     anonymous.register(json!({ "Name": "db", "Check": check })).await;
     let rows = async |api: &Api| api.get("/althing/v1/registry/rows").await.body.to_string();
     assert!(rows(&anonymous).await.contains("secret"));

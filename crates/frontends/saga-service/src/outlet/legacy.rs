@@ -15,7 +15,7 @@ use crate::topics;
 /// Each subscriber gets a copy. Half of the record is left for those who subscribe before the delivery.
 pub(super) fn check_size(topic: &str, subscribers: &[Subscriber], body: &str) -> Result<(), ApiError> {
     let (stored_bytes, bytes_max) = (serde_json::Value::from(body).to_string().len(), RECORD_BYTES_MAX / 2);
-    if subscribers.iter().map(|it| it.url.len() + stored_bytes).sum::<usize>() > bytes_max {
+    if subscribers.iter().map(|it| it.url.expose().len() + stored_bytes).sum::<usize>() > bytes_max {
         return Err(ApiError::invalid(format_args!(
             "the copies of the message for the subscribers of the topic {topic:?} exceed {} KiB",
             bytes_max >> 10

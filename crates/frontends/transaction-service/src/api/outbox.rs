@@ -46,7 +46,7 @@ struct Backlog {
 struct SubscriberBacklog {
     /// The subscription's name.
     name: String,
-    /// Without its password.
+    /// Without its secrets.
     url: String,
     messages: u64,
     bytes: u64,
@@ -113,7 +113,7 @@ pub fn list(term: &Term, identity: &Identity) -> Result<Reply, ApiError> {
     identity.require(&[Need::Root])?;
     let subscriber = |(subscriber, backlog): &(Arc<Subscriber>, outbox::Backlog)| SubscriberBacklog {
         name: subscriber.name(),
-        url: subscriber.shown_url(),
+        url: subscriber.url.to_string(),
         messages: backlog.messages,
         bytes: backlog.bytes,
         oldest_age_ms: backlog.age_ms(),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use etcd_machine::{Need, RequestOp, Revision, TxnRequest};
 use http::StatusCode;
 use schemars::JsonSchema;
+use secret::{Secret, SecretUrl};
 use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Feature, Identity, ops};
 
@@ -35,13 +36,13 @@ pub struct Add {
     #[schemars(pattern(NAME_PATTERN))]
     name: String,
     /// `postgres://`, `mysql://`, `mariadb://`, `http://` or `https://`. A database's may have several hosts, and the parameters that providers print.
-    #[schemars(extend("writeOnly" = true))]
-    url: String,
+    #[schemars(with = "String", extend("writeOnly" = true))]
+    url: SecretUrl,
     /// CA certificates in PEM that verify a database.
     ca: Option<String>,
     /// A certificate chain and its private key, in PEM, with which to log in to a database.
-    #[schemars(extend("writeOnly" = true))]
-    client_certificate: Option<String>,
+    #[schemars(with = "Option<String>", extend("writeOnly" = true))]
+    client_certificate: Option<Secret>,
     #[serde(default)]
     roles: BTreeSet<String>,
     /// Changes the URL of a resource that exists, and keeps its roles, settings and certificates.
@@ -322,7 +323,11 @@ fn view(term: &Term, name: &str, resource: &Resource) -> Result<View, ApiError> 
     Ok(View {
         name: name.to_owned(),
         kind: if resource.is_mysql { Kind::Mysql } else { address.kind },
-        url: address.redacted().to_owned(),
+        url: match address.kind {
+            // A service's path may hold a token.
+            Kind::Http => SecretUrl::new(address.redacted()).to_string(),
+            Kind::Postgresql | Kind::Mariadb | Kind::Mysql => address.redacted().to_owned(),
+        },
         roles: grants::holders(&term.host, name, resource)?,
         prepared: scan.prepared.len(),
         scan_error: scan.error,

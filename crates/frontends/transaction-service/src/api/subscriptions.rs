@@ -5,11 +5,10 @@ use std::ops::RangeInclusive;
 use etcd_machine::{Scope, Verb};
 use percent_encoding::percent_decode_str;
 use schemars::JsonSchema;
+use secret::{HIDDEN, SecretUrl};
 use serde::{Deserialize, Serialize};
 use service_kit::outbox::{Headers, Queued};
-use service_kit::topics::{
-    Accept, HIDDEN, Subscriber, TIMEOUT_SECONDS_MAX, TOPIC_CHARS_MAX, TOPICS, Topic, without_password,
-};
+use service_kit::topics::{Accept, Subscriber, TIMEOUT_SECONDS_MAX, TOPIC_CHARS_MAX, TOPICS, Topic};
 use service_kit::{ApiError, Identity};
 use url::Url;
 
@@ -30,7 +29,8 @@ const RETRY_AFTER_SECONDS_MAX: u32 = 3600;
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub struct Settings {
     /// `http://`, `https://` or `service://`, with `USER:PASSWORD@` for a login. A new subscription needs it.
-    url: Option<String>,
+    #[schemars(with = "Option<String>")]
+    url: Option<SecretUrl>,
     /// Which answers are a success: `2xx`, which is the default, or `dtm`.
     #[schemars(with = "Option<String>")]
     accept: Option<Accept>,
@@ -56,7 +56,7 @@ pub struct Subscriptions {
 pub struct View {
     topic: String,
     name: String,
-    /// Without its password.
+    /// Without its secrets.
     #[serde(skip_serializing_if = "Option::is_none")]
     url: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -261,7 +261,7 @@ fn view(term: &Term, name: &SubscriptionName, subscriber: Option<&Subscriber>) -
     View {
         topic: name.topic.clone(),
         name: name.name.clone(),
-        url: subscriber.map(Subscriber::shown_url),
+        url: subscriber.map(|it| it.url.to_string()),
         accept: subscriber.map(|it| it.accept.unwrap_or_default()),
         timeout_seconds: subscriber.map(|it| it.timeout().as_secs()),
         parallel: subscriber.map(Subscriber::parallel),
@@ -287,8 +287,7 @@ impl Settings {
         )?;
         if let Some(url) = &settings.url {
             check_form(url)?;
-            // A refusal may quote the URL.
-            term.outbox.check_url(&without_password(url)).await?;
+            term.outbox.check_url(url).await?;
         }
         Ok(settings)
     }
@@ -320,14 +319,15 @@ fn check_range(field: &str, value: Option<u32>, range: RangeInclusive<u32>) -> R
     Ok(())
 }
 
-fn check_form(text: &str) -> Result<(), ApiError> {
+fn check_form(given: &SecretUrl) -> Result<(), ApiError> {
+    let text = given.expose();
     match Url::parse(text).ok().filter(|url| url.has_host() && text.parse::<http::Uri>().is_ok()) {
         None => Err(ApiError::invalid(
             "the url must be like http://[USER:PASSWORD@]HOST/PATH, with special characters percent-encoded",
         )),
-        Some(url) if url.password().unwrap_or(url.username()) == HIDDEN => Err(ApiError::invalid(
-            format_args!("{HIDDEN} only stands for the password in listings; give the real one"),
-        )),
+        Some(_) if given.has_placeholder() => Err(ApiError::invalid(format_args!(
+            "{HIDDEN} only stands for a secret in listings; give the real one"
+        ))),
         Some(_) => Ok(()),
     }
 }

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use secret::SecretUrl;
 use service_kit::ApiError;
 use service_kit::outbox::{Destination, Message};
 use service_kit::topics::Subscriber;
@@ -213,8 +214,13 @@ fn readers(
     let is_named = |reader: &str, given: &str| {
         open.subscribers
             .get(reader)
-            .is_some_and(|it| it.url == given || it.shown_url() == given || it.name() == given)
+            .is_some_and(|it| it.url.expose() == given || it.url.to_string() == given || it.name() == given)
     };
+    if let Some(given) = subscriber.filter(|given| SecretUrl::new(*given).has_placeholder())
+        && open.log.readers().filter(|reader| is_named(reader, given)).count() > 1
+    {
+        return Err(ApiError::invalid("several subscribers are shown with this URL; give the name of one"));
+    }
     let is_chosen = |reader: &&str| {
         open.log.waiting_for(reader).messages > 0 && subscriber.is_none_or(|given| is_named(reader, given))
     };

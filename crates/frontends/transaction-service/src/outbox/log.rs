@@ -110,12 +110,18 @@ impl Log {
     /// These readers were found after the messages up to `stored` had been stored. Returns whether the cursors have changed.
     ///
     /// A new reader gets what was stored since the last look. If none of the former ones remains, it gets their backlog too.
-    pub fn set_readers(&mut self, readers: &[&str], stored: Offset) -> bool {
+    /// The `departed` keep the cursors that they have until [`remove_departed`](Log::remove_departed), and leave their backlog to nobody.
+    pub fn set_readers(&mut self, readers: &[&str], departed: &[&str], stored: Offset) -> bool {
         let readers = if readers.is_empty() { &[SOLE_READER] } else { readers };
         let before = self.cursors.len();
         let has_survivor = self.readers().any(|reader| readers.contains(&reader));
-        let start = if has_survivor { Cursor::at(self.seen) } else { self.slowest().1.for_heir() };
-        self.cursors.retain(|reader, _| readers.contains(&reader.as_str()));
+        let former = self.cursors.iter().filter(|(reader, _)| !departed.contains(&reader.as_str()));
+        let start = match former.map(|(_, cursor)| cursor).min_by_key(|cursor| cursor.next) {
+            Some(slowest) if !has_survivor => slowest.for_heir(),
+            _ => Cursor::at(self.seen),
+        };
+        self.cursors
+            .retain(|reader, _| readers.contains(&reader.as_str()) || departed.contains(&reader.as_str()));
         let kept = self.cursors.len();
         for reader in readers {
             if !self.cursors.contains_key(*reader) {
@@ -126,6 +132,11 @@ impl Log {
         }
         self.seen = self.seen.max(stored);
         kept != before || kept != self.cursors.len()
+    }
+
+    /// Removes a cursor that [`set_readers`](Log::set_readers) has kept for a departed reader, and so beside another.
+    pub fn remove_departed(&mut self, reader: &str) {
+        self.cursors.remove(reader);
     }
 
     /// Removes the cursor `former`, and moves `heir` back to it if it was behind. Returns whether there was such a cursor.
@@ -375,7 +386,7 @@ mod tests {
         let mut log = Log::new(Destination::Topic("t".to_owned()), 10);
         assert_eq!([5; 4].map(|bytes| log.append(bytes)), [10, 11, 12, 13]);
         assert_eq!(log.readable(SOLE_READER), Some(10..10), "NoneMissed");
-        assert!(log.set_readers(readers, log.head()));
+        assert!(log.set_readers(readers, &[], log.head()));
         log
     }
 
@@ -387,7 +398,7 @@ mod tests {
         assert_eq!([10, 10, 11].map(|index| log.pass("b", index, 5)), [Ok(true), Ok(false), Ok(true)]);
         assert_eq!(log.retained(), ("b", Amount { messages: 2, bytes: 10 }));
         assert_eq!([1, 9].map(|count_max| log.take_garbage(count_max)), [10..11, 11..12]);
-        assert!(log.set_readers(&["a"], log.head()) && log.has_garbage());
+        assert!(log.set_readers(&["a"], &[], log.head()) && log.has_garbage());
         assert_eq!((log.take_garbage(9), log.is_empty()), (12..14, true));
         log.check();
     }
@@ -396,17 +407,32 @@ mod tests {
     fn a_new_reader_gets_the_backlog_only_if_nobody_else_would() {
         let mut log = log_of(&["a"]);
         log.append(5);
-        assert!(log.set_readers(&["b", "a"], log.head()) && !log.set_readers(&["a", "b"], log.head()));
+        assert!(
+            log.set_readers(&["b", "a"], &[], log.head()) && !log.set_readers(&["a", "b"], &[], log.head())
+        );
         assert_eq!([log.readable("a"), log.readable("b")], [Some(10..15), Some(14..15)]);
         assert_eq!([log.number_of("a"), log.number_of("b")], [0, 1]);
-        log.set_readers(&[], log.head());
+        log.set_readers(&[], &[], log.head());
         assert!(!log.has_garbage());
-        log.set_readers(&["c", "d"], log.head());
+        log.set_readers(&["c", "d"], &[], log.head());
         assert_eq!(
             [log.readable("c"), log.readable("d"), log.readable("a")],
             [Some(10..15), Some(10..15), None]
         );
         assert_eq!([log.number_of("c"), log.number_of("d")], [1, 2]);
+        log.check();
+    }
+
+    #[test]
+    fn a_departed_reader_keeps_its_backlog_to_itself_and_gets_no_cursor_again() {
+        let mut log = log_of(&["a", "b"]);
+        log.pass("b", 10, 5).unwrap();
+        assert!(!log.set_readers(&["b"], &["a"], log.head()));
+        log.set_readers(&[], &["a"], log.head());
+        assert_eq!([log.readable("a"), log.readable(SOLE_READER)], [Some(10..14), Some(11..14)]);
+        log.remove_departed("a");
+        assert!(!log.set_readers(&[], &["a"], log.head()));
+        assert_eq!((log.readable("a"), log.take_garbage(9)), (None, 10..11));
         log.check();
     }
 
@@ -418,7 +444,7 @@ mod tests {
         assert_eq!((log.pass("a", 10, 5), log.readable("a")), (Ok(true), Some(13..14)));
 
         let indexes: Vec<u64> = (0..=SKIPPED_MAX).map(|_| log.append(0)).collect();
-        log.set_readers(&["a"], log.head());
+        log.set_readers(&["a"], &[], log.head());
         let passed: Vec<_> = indexes.iter().map(|index| log.pass("a", *index, 0)).collect();
         assert_eq!(passed[SKIPPED_MAX - 1..], [Ok(true), Err(TooManySkipped)]);
         assert_eq!((log.pass("a", 13, 5), log.waiting_for("a").messages), (Ok(true), 1));

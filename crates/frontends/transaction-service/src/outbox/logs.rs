@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use etcd_machine::RequestOp;
 use service_kit::outbox::Destination;
-use service_kit::topics::Subscriber;
+use service_kit::topics::{Subscriber, Topic};
 use service_kit::{ApiError, Store, ops};
 use sim_hooks::{knob, planted};
 use tokio::sync::watch;
@@ -60,7 +60,7 @@ pub struct Logs {
 /// A log that has rows.
 pub struct OpenLog {
     pub log: Log,
-    /// By reader, as of the last look.
+    /// By reader, as of the last look. The departed ones are among them.
     pub subscribers: BTreeMap<String, Arc<Subscriber>>,
     /// By reader.
     pub progress: BTreeMap<String, Progress>,
@@ -180,11 +180,12 @@ impl Logs {
     }
 
     /// These subscribers were read under the same lock as this call, and so after the stored messages (NoneMissed).
-    pub fn set_subscribers(&mut self, destination: &Destination, subscribers: Vec<Subscriber>) {
+    pub fn set_subscribers(&mut self, destination: &Destination, topic: Topic) {
         let has_changed = self.change(destination, |open| {
-            let has_changed = set_readers(&mut open.log, &subscribers, *open.stored.borrow());
+            let has_changed = set_readers(&mut open.log, &topic, *open.stored.borrow());
             open.progress.retain(|reader, _| open.log.readable(reader).is_some());
-            open.subscribers = subscribers.into_iter().map(|it| (it.cursor(), Arc::new(it))).collect();
+            let subscribers = topic.departed.into_iter().chain(topic.subscribers);
+            open.subscribers = subscribers.map(|it| (it.cursor(), Arc::new(it))).collect();
             open.topic_failure = None;
             has_changed
         });
@@ -272,7 +273,7 @@ impl Logs {
         let (reader, retained) = open.log.retained();
         Err(match open.subscribers.get(reader) {
             Some(subscriber) => {
-                let url = subscriber.shown_url();
+                let url = &subscriber.url;
                 refusal(retained.messages, format_args!("the subscriber {url} of {destination}"))
             }
             None => refusal(retained.messages, destination),
@@ -316,16 +317,19 @@ impl OpenLog {
 }
 
 /// [`Log::set_readers`], after each subscriber has taken over the cursors that it inherits.
-pub fn set_readers(log: &mut Log, subscribers: &[Subscriber], stored: Offset) -> bool {
-    let readers: Vec<String> = subscribers.iter().map(Subscriber::cursor).collect();
+pub fn set_readers(log: &mut Log, topic: &Topic, stored: Offset) -> bool {
+    let subscribers = || topic.subscribers.iter().chain(&topic.departed);
+    let cursors: Vec<String> = subscribers().map(Subscriber::cursor).collect();
     let mut has_changed = false;
-    for (subscriber, heir) in subscribers.iter().zip(&readers) {
+    for (subscriber, heir) in subscribers().zip(&cursors) {
         for former in &subscriber.inherits {
             planted!(UnsubscribeDropsBacklog => continue);
             has_changed |= log.hand_over(former, heir);
         }
     }
-    log.set_readers(&Vec::from_iter(readers.iter().map(String::as_str)), stored) || has_changed
+    let cursors = Vec::from_iter(cursors.iter().map(String::as_str));
+    let (readers, departed) = cursors.split_at(topic.subscribers.len());
+    log.set_readers(readers, departed, stored) || has_changed
 }
 
 fn has_passed(logs: &BTreeMap<Destination, OpenLog>, lot: &Lot, index: u64) -> bool {

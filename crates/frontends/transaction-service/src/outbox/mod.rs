@@ -9,6 +9,7 @@
 //! refuses holds up that reader alone, or only its own key, until it is taken, set aside or discarded.
 
 mod backlog;
+mod departure;
 mod entry;
 mod frontier;
 mod headers;
@@ -38,6 +39,7 @@ use std::time::Duration;
 
 use etcd_machine::RequestOp;
 use http::StatusCode;
+use secret::SecretUrl;
 use service_kit::outbox::{Destination, Message, Outlet, Queued, Topics};
 use service_kit::{ApiError, Feature, Host, Identity, ops};
 use sim_hooks::{knob, reached};
@@ -204,7 +206,7 @@ impl Outbox {
     }
 
     /// Refuses a subscriber's URL that may not be called.
-    pub async fn check_url(&self, url: &str) -> Result<(), ApiError> {
+    pub async fn check_url(&self, url: &SecretUrl) -> Result<(), ApiError> {
         self.outlets.topics.check_url(url).await
     }
 

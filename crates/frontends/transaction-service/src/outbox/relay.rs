@@ -25,7 +25,7 @@ use super::entry::{self, Entry};
 use super::log::Offset;
 use super::logs::{Opened, Progress};
 use super::sender::Sender;
-use super::{BATCH_MESSAGES_MAX, RETRY_MAX, RETRY_MIN};
+use super::{BATCH_MESSAGES_MAX, RETRY_MAX, RETRY_MIN, departure};
 use crate::live::Live;
 use crate::participant::{BranchError, within_timeout};
 use crate::term::Term;
@@ -82,13 +82,12 @@ async fn run_readers(term: &Term, destination: &Destination, mut stored: watch::
 /// The topic cannot be read. That is also noted as the failure of each reader.
 pub(super) fn read_subscribers(term: &Term, destination: &Destination) -> Result<(), ApiError> {
     let mut logs = term.outbox.logs();
-    let subscribers = match destination {
-        Destination::Topic(topic) => Topic::read_local(&term.store, topic).map(|topic| topic.subscribers),
-        Destination::Stream { .. } | Destination::List { .. } => Ok(Vec::new()),
+    let topic = match destination {
+        Destination::Topic(topic) => Topic::read_local(&term.store, topic),
+        Destination::Stream { .. } | Destination::List { .. } => Ok(Topic::default()),
     };
-    let subscribers =
-        subscribers.inspect_err(|error| logs.note_topic_failure(destination, error.to_string()));
-    logs.set_subscribers(destination, subscribers?);
+    let topic = topic.inspect_err(|error| logs.note_topic_failure(destination, error.to_string()));
+    logs.set_subscribers(destination, topic?);
     term.outbox.cursors_moved.notify_one();
     Ok(())
 }
@@ -121,7 +120,10 @@ impl Reader<'_> {
                 .get(self.destination)
                 .and_then(|it| it.subscribers.get(&self.name).cloned());
             if let Some(subscriber) = subscriber {
-                Sender::new(self, &subscriber).run(looked).await;
+                match subscriber.has_departed {
+                    true => departure::set_backlog_aside(self, indexes.end, looked).await,
+                    false => Sender::new(self, &subscriber).run(looked).await,
+                }
                 continue;
             }
             if !indexes.is_empty() {
@@ -165,7 +167,7 @@ impl Reader<'_> {
     }
 
     /// When the first of these messages was committed, if it can be read.
-    fn oldest_ms(&self, mut indexes: Range<u64>) -> Option<u64> {
+    pub fn oldest_ms(&self, mut indexes: Range<u64>) -> Option<u64> {
         let first = indexes.next()?;
         Some(entry::read(&self.term.store, self.destination, first..first + 1, 0).ok()?.first()?.committed_ms)
     }

@@ -75,12 +75,14 @@ pub async fn put(term: &Term, name: &SubscriptionName, change: Change<'_>) -> Re
 /// # Errors
 /// Messages wait for it or are set aside, and `discard` is false.
 pub async fn remove(term: &Term, name: &SubscriptionName, discard: bool) -> Result<u64, ApiError> {
-    let waiting = unsubscribe(term, name, discard).await?;
+    let Removed { waiting, was_subscribed } = unsubscribe(term, name, discard).await?;
     if !discard {
         return Ok(0);
     }
-    // A topic without subscribers would keep the backlog for the next one.
-    term.outbox.logs().move_cursors(&name.destination(), |open| open.log.pass_all(SOLE_READER));
+    // A topic without subscribers would keep the backlog for the next one. If this one had left before, that backlog is another's.
+    if was_subscribed {
+        term.outbox.logs().move_cursors(&name.destination(), |open| open.log.pass_all(SOLE_READER));
+    }
     term.outbox.cursors_moved.notify_one();
     term.writer.save_logs(vec![name.destination()]).await;
     let letters = set_aside::list(term, name, None).await?;
@@ -88,8 +90,15 @@ pub async fn remove(term: &Term, name: &SubscriptionName, discard: bool) -> Resu
     Ok(waiting + letters.len() as u64)
 }
 
-/// Takes a subscription out of its topic, and returns how many messages waited for it. The topic goes with its last subscription.
-async fn unsubscribe(term: &Term, name: &SubscriptionName, discard: bool) -> Result<u64, ApiError> {
+struct Removed {
+    /// How many messages waited for it.
+    waiting: u64,
+    /// Otherwise only undelivered messages were left of it.
+    was_subscribed: bool,
+}
+
+/// Takes a subscription out of its topic. The topic goes with its last subscription.
+async fn unsubscribe(term: &Term, name: &SubscriptionName, discard: bool) -> Result<Removed, ApiError> {
     let destination = name.destination();
     term.outbox.unreadable.check(&destination)?;
     let plan = |store: &Store| -> Result<_, ApiError> {
@@ -99,8 +108,19 @@ async fn unsubscribe(term: &Term, name: &SubscriptionName, discard: bool) -> Res
         let revision = term.store.get_local(rows::log(&destination))?.map_or(0, |row| row.mod_revision);
         let guard = (!discard).then(|| ops::unchanged(rows::log(&destination), revision));
         relay::read_subscribers(term, &destination)?;
-        let waiting =
-            cursor.as_ref().map_or(0, |cursor| term.outbox.backlog_of(&destination, cursor).messages);
+        let backlog_of = |cursor: &str| term.outbox.backlog_of(&destination, cursor).messages;
+        let mut waiting = cursor.as_deref().map_or(0, backlog_of);
+        // A departed subscriber of this name goes too, and so does one whose backlog has been set aside.
+        let mut is_known = cursor.is_some();
+        for departed in std::mem::take(&mut topic.departed) {
+            let messages = backlog_of(&departed.cursor());
+            if departed.name() == name.name {
+                waiting += messages;
+                is_known = true;
+            } else if messages > 0 {
+                topic.departed.push(departed);
+            }
+        }
         let set_aside = term.outbox.set_aside_count(name);
         if !discard && (waiting > 0 || set_aside > 0) {
             let message = format!(
@@ -108,16 +128,20 @@ async fn unsubscribe(term: &Term, name: &SubscriptionName, discard: bool) -> Res
             );
             return Err(ApiError::new(StatusCode::CONFLICT, "has_backlog", message));
         }
-        if cursor.is_none() {
-            return if set_aside > 0 { Ok(Step::Answer(0)) } else { Err(name.not_found()) };
+        let removed = Removed { waiting, was_subscribed: cursor.is_some() };
+        if !is_known {
+            return if set_aside > 0 { Ok(Step::Answer(removed)) } else { Err(name.not_found()) };
         }
-        let mut write = if topic.subscribers.is_empty() { topic.to_delete() } else { topic.to_write()? };
+        let mut write = match topic.subscribers.is_empty() && topic.departed.is_empty() {
+            true => topic.to_delete(),
+            false => topic.to_write()?,
+        };
         write.compare.extend(guard);
-        Ok(Step::Write(write, waiting))
+        Ok(Step::Write(write, removed))
     };
-    let (_, waiting) = term.store.step(Topic::key(&name.topic), plan).await?;
+    let (_, removed) = term.store.step(Topic::key(&name.topic), plan).await?;
     relay::read_subscribers(term, &destination)?;
-    Ok(waiting)
+    Ok(removed)
 }
 
 /// How many messages waited for one of a topic's subscribers at a revision of `system`. Any member can tell, from the saved cursors.
@@ -142,6 +166,6 @@ pub fn stored_backlog(
         log.restore_taken(rows::decode(&row)?);
     }
     let head = log.head();
-    set_readers(&mut log, &topic.subscribers, head);
+    set_readers(&mut log, topic, head);
     Ok(log.waiting_for(&subscriber.cursor()).messages)
 }

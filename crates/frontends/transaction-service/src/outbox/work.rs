@@ -93,7 +93,7 @@ fn outline(destination: &Destination, to: Option<&Subscriber>, backlog: &Backlog
         destination_name(destination)
     };
     let (name, receiver) = match to {
-        Some(subscriber) => (format!("subscription/{id}/{}", subscriber.name()), subscriber.shown_url()),
+        Some(subscriber) => (format!("subscription/{id}/{}", subscriber.name()), subscriber.url.to_string()),
         None => (format!("outbox/{}", destination_name(destination)), destination.to_string()),
     };
     let error = backlog.error().map(|error| format!(": {error}")).unwrap_or_default();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use http::{Method, Request, StatusCode};
+use secret::SecretUrl;
 use serde_json::{Value, json};
 use service_kit::outbox::{Call, CallError, Destination, Message, Outlet, Payload, Queued, Topics};
 use service_kit::testing::TestCluster;
@@ -69,7 +70,7 @@ impl Fixture {
     pub async fn subscribe(&self, subscriptions: &[&str]) {
         let subscriber = |subscription: &&str| {
             let (url, id) = subscription.split_once('#').unwrap_or((subscription, ""));
-            Subscriber { url: url.to_owned(), id: id.parse().ok(), ..Subscriber::default() }
+            Subscriber { url: url.into(), id: id.parse().ok(), ..Subscriber::default() }
         };
         let system = self.cluster.host.system().unwrap();
         let mut topic = Topic::read(&system, "t").await.unwrap();
@@ -225,7 +226,7 @@ impl Outlet for Services {
 
 /// A call to the URL `s` is the step `topic/s`.
 impl Topics for Services {
-    fn check_url<'a>(&'a self, _: &'a str) -> Pending<'a, Result<(), ApiError>> {
+    fn check_url<'a>(&'a self, _: &'a SecretUrl) -> Pending<'a, Result<(), ApiError>> {
         Box::pin(async { Ok(()) })
     }
 
@@ -235,7 +236,7 @@ impl Topics for Services {
             if self.status(&format!("message/{}", message.body)) == HANG {
                 std::future::pending::<()>().await;
             }
-            let step = format!("topic/{}", subscriber.url);
+            let step = format!("topic/{}", subscriber.url.expose());
             let retry_after = (self.status(&step) == StatusCode::TOO_MANY_REQUESTS).then_some(Duration::MAX);
             let is_outage = self.status(&step) != StatusCode::OK;
             let taken = self.take(&step, message, "");

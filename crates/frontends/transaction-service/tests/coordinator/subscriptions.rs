@@ -161,6 +161,45 @@ async fn a_message_that_keeps_failing_is_set_aside_until_it_is_repeated_or_disca
 }
 
 #[sim_test::test]
+async fn the_backlog_of_a_departed_subscriber_is_set_aside_and_can_be_delivered_later() {
+    let mut fixture = start(json!({ "url": URL })).await;
+    fixture.client.ok("subscriptions/t/other", json!({ "url": "http://other/" })).await;
+    fixture.services.set(&format!("topic/{URL}"), StatusCode::BAD_GATEWAY);
+    publish_to_refused_keys(&fixture, "first").await;
+    depart(&fixture).await;
+    fixture.fail_over().await;
+    until_empty(&fixture).await;
+    publish(&fixture, "later").await;
+    until_empty(&fixture).await;
+    assert_eq!(delivered(&fixture, "http://other/").last(), Some(&json!("later")));
+    assert_eq!(stored(&fixture, "set-aside").await, REFUSED_KEYS);
+
+    fixture.client.ok(PATH, json!({ "url": NEW_URL })).await;
+    fixture.client.ok(&format!("{PATH}/set-aside/retry"), json!({ "all": true })).await;
+    let expected = Vec::from_iter((0..REFUSED_KEYS).map(|it| format!("{it:03} first")));
+    assert_eq!(delivered(&fixture, NEW_URL), expected);
+}
+
+#[sim_test::test]
+async fn removing_a_departed_subscriber_spares_the_backlog_that_is_kept_for_the_next() {
+    let fixture = start(json!({ "url": URL })).await;
+    fixture.client.ok("subscriptions/t/other", json!({ "url": "http://other/" })).await;
+    fixture.services.set("message/a1", HANG);
+    publish(&fixture, "a1 a2").await;
+    until(async || stored_backlog(&fixture) == 2).await;
+    depart(&fixture).await;
+    fixture.subscribe(&[]).await;
+    until(async || stored(&fixture, "set-aside").await == 2).await;
+    assert_eq!(remove(&fixture, "").await["error"], "has_backlog");
+    assert_eq!(remove(&fixture, "?discard").await["discarded"], 2);
+
+    fixture.services.set("message/a1", StatusCode::OK);
+    fixture.subscribe(&["next"]).await;
+    until_empty(&fixture).await;
+    assert_eq!(delivered(&fixture, "next"), ["a1", "a2"]);
+}
+
+#[sim_test::test]
 async fn adding_may_be_repeated_and_bad_settings_are_refused() {
     let Fixture { client, .. } = &start(json!({ "url": URL })).await;
     client.ok(PATH, json!({ "url": URL })).await;
@@ -196,6 +235,15 @@ async fn start_with_parked_keys() -> Fixture {
     until(async || stored_frontier(&fixture).await.is_some_and(|(_, keys)| keys < REFUSED_KEYS)).await;
     assert!(stored(&fixture, "parked").await > 0);
     fixture
+}
+
+/// Removes the first subscriber, as dtm's `unsubscribe` does.
+async fn depart(fixture: &Fixture) {
+    let system = fixture.cluster.host.system().unwrap();
+    let mut topic = Topic::read(&system, "t").await.unwrap();
+    let removed = topic.subscribers.remove(0);
+    topic.set_backlog_aside(removed);
+    assert!(system.txn(topic.to_write().unwrap()).await.unwrap().1.succeeded);
 }
 
 fn answer_first_messages(fixture: &Fixture, status: StatusCode) {

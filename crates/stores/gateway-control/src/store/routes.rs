@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_machine::{Compare, CompareResult, CompareTarget, Revision, TxnRequest};
-use gateway_routes::{BATCH_MAX, Protocol, Route, Spec};
+use gateway_routes::{BATCH_MAX, Protocol, Route, Spec, secrets};
 use serde::Serialize;
 use service_kit::{ApiError, Step, Store, ops};
 
@@ -84,7 +84,9 @@ pub(crate) async fn apply(
         permit(&others)?;
         let (mut applied, mut writes) = (Vec::new(), Vec::new());
         for (route, spec) in routes {
-            let result = match others.remove(&route.name) {
+            let old = others.remove(&route.name);
+            let spec = &with_secrets(route, spec, old.as_ref())?;
+            let result = match old {
                 None => Effect::Created,
                 Some(old) if old == *spec => Effect::Unchanged,
                 Some(_) => Effect::Replaced,
@@ -107,6 +109,18 @@ pub(crate) async fn apply(
         Ok(Step::Write(request, applied))
     };
     store.step(PREFIX, plan).await
+}
+
+/// The route as it is to be stored: with the secrets of `old` in the place of its placeholders.
+fn with_secrets(route: &Route, given: &Spec, old: Option<&Spec>) -> Result<Spec, ApiError> {
+    let invalid = |error| ApiError::invalid(format_args!("route {:?}: {error}", route.name));
+    let mut spec = given.clone();
+    secrets::restore(&mut spec, old).map_err(invalid)?;
+    if spec != *given {
+        // A restored value may use a variable that the new route no longer sets.
+        Route::parse(&spec).map_err(invalid)?;
+    }
+    Ok(spec)
 }
 
 /// Returns the revision of the removal; `None` if there is no such route.

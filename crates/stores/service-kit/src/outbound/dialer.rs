@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use http::Uri;
+use secret::SecretUrl;
 use tls::rustls::ClientConfig;
 use tls::rustls::pki_types::ServerName;
 use tls::{Tls, TlsError};
@@ -23,7 +24,7 @@ use super::transfer::Transport;
 pub enum OutboundError {
     /// The URL cannot be called.
     #[error("{0:?} is not an http:// or https:// URL")]
-    Url(String),
+    Url(SecretUrl),
     /// No address of this host is allowed.
     #[error("connections to {0:?} are not allowed: add its name or address range to --allow-outbound")]
     NotAllowed(String),
@@ -133,7 +134,7 @@ pub(super) fn target(uri: &Uri) -> Result<(&str, u16, bool), OutboundError> {
     match (uri.scheme_str(), uri.host()) {
         (Some("http"), Some(host)) => Ok((host, uri.port_u16().unwrap_or(80), false)),
         (Some("https"), Some(host)) => Ok((host, uri.port_u16().unwrap_or(443), true)),
-        _ => Err(OutboundError::Url(uri.to_string())),
+        _ => Err(OutboundError::Url(uri.to_string().into())),
     }
 }
 

@@ -136,7 +136,7 @@ impl Outbound {
     /// It is not `http://` or `https://`, or as [`resolve`](Outbound::resolve).
     pub fn check_url<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Result<Uri, OutboundError>> {
         Box::pin(async move {
-            let uri: Uri = url.parse().map_err(|_| OutboundError::Url(url.to_owned()))?;
+            let uri: Uri = url.parse().map_err(|_| OutboundError::Url(url.into()))?;
             let (host, port, _) = target(&uri)?;
             let is_direct = matches!(self.dialer.path(&uri)?, proxy::Path::Direct);
             if is_direct || !self.dialer.allowed.allows_unresolved(unbracketed(host)) {

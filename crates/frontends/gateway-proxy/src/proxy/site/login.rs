@@ -80,7 +80,7 @@ impl Walk<'_> {
         }
         let text = String::from_utf8_lossy(&bytes);
         let lines = text.lines().flat_map(|line| line.split('\r'));
-        let hash = find_hash(&mut auth.users.iter().map(String::as_str).chain(lines), user);
+        let hash = find_hash(&mut auth.users.expose().iter().map(String::as_str).chain(lines), user);
         if hash.is_some_and(|hash| !is_known_hash(hash)) {
             self.trail.cause = Some(
                 "the user's password hash has an unknown scheme: make a new one with htpasswd -B".to_owned(),

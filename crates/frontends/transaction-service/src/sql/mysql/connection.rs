@@ -126,7 +126,7 @@ impl Session for Connection {
                 // Otherwise the driver moves to a Unix socket that the server names.
                 .prefer_socket(false)
                 .user(Some(&address.user))
-                .pass(address.password.as_ref())
+                .pass(address.password.as_ref().map(|password| password.expose()))
                 .db_name(Some(&address.database))
                 // Counts matched rows, as PostgreSQL does, and not only those whose values differ.
                 .client_found_rows(true)

@@ -233,8 +233,8 @@ async fn log_in(
 ) -> Result<(), BranchError> {
     let password = address
         .password
-        .as_deref()
-        .map(str::as_bytes)
+        .as_ref()
+        .map(|password| password.expose().as_bytes())
         .ok_or_else(|| BranchError::unavailable("the URL has no password"));
     let challenge = next(wire).await?;
     check_method(&challenge, address)?;
