@@ -41,6 +41,32 @@ impl Cluster {
         Ok(self)
     }
 
+    /// The same for a new cluster whose `--backup-to` holds backups, or cannot be read. It begins anew.
+    pub fn begun_anew(mut self) -> anyhow::Result<Cluster> {
+        self.start_waiting()?;
+        wait::eventually(|| self.admin().run("begin-anew"))?;
+        self.all().into_iter().try_for_each(|member| self.wait_until_serving(member))?;
+        Ok(self)
+    }
+
+    /// Starts every member of such a cluster, and checks that all wait for a decision.
+    pub fn start_waiting(&mut self) -> anyhow::Result<()> {
+        self.all().into_iter().try_for_each(|member| self.spawn(member))?;
+        self.all().into_iter().try_for_each(|member| self.wait_until_undecided(member))
+    }
+
+    /// Waits until a member tells clients that the cluster waits for a decision. It fails if the member answers a read instead.
+    pub fn wait_until_undecided(&self, index: usize) -> anyhow::Result<()> {
+        let key = serde_json::json!({ "key": "aw==" });
+        let refused = wait::until("it waits for a decision", || {
+            match http::json(self.nodes[index].address("default"), "POST /v3/kv/range", &key) {
+                Ok(answer) => bail!("an empty cluster beside its backups serves clients: {answer}"),
+                Err(error) => Ok(error.to_string().contains("waits for a decision")),
+            }
+        });
+        refused.map_err(|error| self.failure(index, &error))
+    }
+
     /// Members that are started from now on run this program. Clients stay those of the program under test.
     pub fn set_binary(&mut self, binary: &Path) {
         self.binary = binary.to_owned();

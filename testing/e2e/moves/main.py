@@ -100,8 +100,9 @@ class Cluster:
         endpoints = ",".join(f"https://{it}:2379" for it in self.addresses())
         return [PROGRAM, f"--endpoints={endpoints}", f"--cacert={self.directory}/ca.pem", *line.split()]
 
-    def start(self, machine: Machine) -> None:
-        machine.start(["serve", f"--name={machine.name}", f"--listen-peer-urls={machine.peer_url()}", f"--initial-cluster={self.initial_cluster}"])
+    def start(self, machine: Machine, *more: str) -> None:
+        flags = [f"--name={machine.name}", f"--listen-peer-urls={machine.peer_url()}", f"--initial-cluster={self.initial_cluster}"]
+        machine.start(["serve", *flags, *more])
 
     def await_can_stop(self, machine: Machine) -> None:
         """`can-stop --wait` does not wait for the first answer of a cluster."""
@@ -149,12 +150,12 @@ def rolling_restart(cluster: Cluster) -> None:
 
 
 def moves(cluster: Cluster) -> None:
-    """Nobody tells the cluster of the new addresses."""
+    """Only the member that moves is told of its new address."""
     for machine, host in zip(cluster.machines, HOSTS[3:6], strict=True):
         cluster.await_can_stop(machine)
         machine.stop(signal.SIGTERM)
         machine.readdress(host)
-        cluster.start(machine)
+        cluster.start(machine, f"--moved-to={machine.peer_url()}")
 
 
 def replacement(cluster: Cluster) -> None:

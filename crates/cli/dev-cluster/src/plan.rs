@@ -283,6 +283,8 @@ impl NodePlan {
             ("--advertise-client-urls", client_url),
             ("--listen-peer-urls", self.peer_url()),
             ("--initial-advertise-peer-urls", self.peer_url()),
+            // A node gets another peer port if its own is taken.
+            ("--moved-to", self.peer_url()),
             ("--initial-cluster", plan.initial_cluster()),
             ("--initial-cluster-token", "althing-dev".to_owned()),
             ("--allow-outbound", "127.0.0.0/8,::1".to_owned()),

@@ -18,6 +18,7 @@ use super::members::Members;
 use super::ports::{self, Ports};
 use super::settings::Settings;
 use super::tokens::JwtOptions;
+use super::undecided::Undecided;
 use super::url::{Address, Url};
 use crate::key_file::{self, ENCRYPTION_KEY_FILE};
 use report::failure::Failure;
@@ -51,6 +52,8 @@ pub struct Config {
     pub encryption: Option<Keyring>,
     /// Whether the member votes on an old copy of its data directory, without a repair.
     pub trusts_old_disk: bool,
+    /// `--moved-to`: the peer URLs to which the operator has moved members.
+    pub moved_to: Vec<Url>,
     /// Where clients are listened for, and what is answered there.
     pub listen_client: Vec<(Url, ListenerKind)>,
     /// What clients are told.
@@ -99,6 +102,8 @@ pub struct Config {
     pub backup: Option<BackupSettings>,
     /// What a member that runs without its client ports waits for. It is then never ready.
     pub awaits: Option<&'static str>,
+    /// `Some` while it is open whether a new cluster restores the backups of `--backup-to`.
+    pub undecided: Option<Undecided>,
     /// Whether a backup without a login may hold znodes that ACLs protect: by its flag, or because every client has a certificate.
     pub allows_anonymous_backups: bool,
     /// Where services may connect.
@@ -169,6 +174,7 @@ impl Config {
             replace_dead_after: settings.duration_at_least("replace-dead-after", Duration::from_secs(5))?,
             shutdown_delay: settings.duration("shutdown-delay")?,
             trusts_old_disk: settings.is_on("unsafe-trust-old-disk")?,
+            moved_to: urls(settings, "moved-to")?,
             advertise_client,
             encryption,
             ports,
@@ -187,6 +193,7 @@ impl Config {
             budgets: Budgets::from_settings(settings)?,
             backup: BackupSettings::from_settings(settings)?,
             awaits: None,
+            undecided: None,
             allows_anonymous_backups: settings.is_on("allow-anonymous-backups")?
                 || requires_client_certificates(settings),
             allow_outbound: settings.text("allow-outbound").parse().map_err(|error| {

@@ -24,6 +24,7 @@ pub mod ports;
 pub mod settings;
 mod shared;
 mod tokens;
+pub mod undecided;
 pub mod url;
 pub mod values;
 pub mod yaml;

@@ -26,6 +26,9 @@ pub fn start(
     let keyspace_protocol = api.tunnel_protocol();
     let port =
         context.client_port.get_or_init(|| ClientPort::new(context.config.api.port.clone(), routes, api));
+    if context.waits_for_decision() {
+        port.admit_only_operators();
+    }
     for protocol in [keyspace_protocol, API_PROTOCOL] {
         let port = port.clone();
         context.forwarder.serve(protocol, move |Incoming { stream, keyspace, mut origin, shutdown }| {

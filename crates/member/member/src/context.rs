@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use config::Config;
+use config::undecided::Undecided;
 use forwarding::Forwarder;
 use keyspaces::Keyspaces;
 use service_kit::{Host, Importer};
@@ -41,6 +42,7 @@ pub struct Context {
     pub(crate) client_port: Arc<OnceLock<ClientPort>>,
     pub(crate) started_services: Arc<OnceLock<Vec<&'static str>>>,
     pub(crate) health: Arc<Health>,
+    pub(crate) undecided: watch::Sender<Option<Undecided>>,
 }
 
 impl Context {

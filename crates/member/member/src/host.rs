@@ -5,11 +5,22 @@ use std::sync::Arc;
 use config::Config;
 use etcd_store::Handle;
 use keyspaces::{ETCD, Keyspace, KeyspaceError, Keyspaces, RESTORING_OPTION, SYSTEM};
+use report::failure::Failure;
 use service_kit::{ApiError, Directory, Host, HostSettings, Outbound, StoreLimits};
 use serving::Shutdown;
 use serving::login::{Jwt, Passwords, Tokens};
 use serving::routes::Pending;
-use types::NodeId;
+use types::{NodeId, with_sources};
+
+/// Connects to what `--allow-outbound` allows, with the member's certificates and proxies.
+///
+/// # Errors
+/// A certificate is unusable.
+pub fn outbound(config: &Config) -> Result<Outbound, Failure> {
+    let direct = Outbound::with_tls(config.allow_outbound.clone(), &config.outbound_tls)
+        .map_err(|error| Failure::new(with_sources(&error)))?;
+    Ok(direct.through(config.outbound_proxies.clone()))
+}
 
 /// What the services get from this member.
 pub fn host(

@@ -19,7 +19,7 @@ use crate::encrypted_data::{KeysInUse, check_keys};
 use crate::failed_replicas::FailedReplicas;
 use crate::group_metrics::GroupMetrics;
 use crate::health::{self, Health, Rehearsal};
-use crate::host::host;
+use crate::host::{host, outbound};
 use crate::keyspace_port::{self, create_needed};
 use crate::listen::{self, SocketFiles};
 use crate::missing_replicas::MissingReplicas;
@@ -75,9 +75,7 @@ impl Member {
         }
         check_keys(&config.data_dir, config.encryption.as_ref())?;
         let (sockets, socket_files) = listen::bind(&config)?;
-        let outbound = service_kit::Outbound::with_tls(config.allow_outbound.clone(), &config.outbound_tls)
-            .map_err(|error| Failure::new(with_sources(&error)))?
-            .through(config.outbound_proxies.clone());
+        let outbound = outbound(&config)?;
         let jwt = config.jwt.as_ref().map(JwtOptions::ready).transpose()?;
         let node_config = node_config(&config, &models)?;
         health::distrust_own_clock();
@@ -109,6 +107,7 @@ impl Member {
         let context = Context {
             forwarder: Forwarder::start(host.clone(), keyspaces.clone()),
             acceptor: config.api.port.acceptor(setup.tasks.shutdown()),
+            undecided: tokio::sync::watch::Sender::new(config.undecided.clone()),
             config: Arc::new(config),
             collectors: Default::default(),
             certificates: peer_tls.into_iter().chain(client_tls).collect(),
@@ -238,6 +237,7 @@ fn start_parts(
     setup.routes.push(crate::commit_test::route(&context.keyspaces));
     setup.routes.push(crate::peer_test::route(context));
     crate::fork::start(&context.host, open_work, setup);
+    crate::decision::start(context, setup);
     crate::work::start(context, setup);
     operations::start(context, setup);
     setup.routes.extend(crate::added::routes(&context.keyspaces));

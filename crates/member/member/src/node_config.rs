@@ -31,6 +31,7 @@ pub fn node_config(config: &Config, models: &[ServedModel]) -> Result<node::Conf
     let mut node = node::Config::new(&members.name, cluster, Storage::Directory(config.data_dir.clone()));
     node.encryption = config.encryption.clone();
     node.trusts_old_disk = config.trusts_old_disk;
+    node.moved_to = urls(&config.moved_to);
     node.joins = !config.founding;
     node.consensus = config.consensus;
     node.listen_peers = urls(&config.listen_peer);

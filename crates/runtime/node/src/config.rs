@@ -34,6 +34,8 @@ pub struct Config {
     pub encryption: Option<Keyring>,
     /// Whether a replica votes at once although its disk was found to be an old copy. That can lose acknowledged writes.
     pub trusts_old_disk: bool,
+    /// The peer URLs at which this member may start although its disk last ran at others.
+    pub moved_to: Vec<String>,
     /// The URLs to listen on for peers: `http://host:port`, or `https://host:port` for TLS.
     pub listen_peers: Vec<String>,
     /// Whether other sockets may listen on the same ports (etcd's `--socket-reuse-port`).
@@ -173,6 +175,7 @@ impl Config {
             listen_peers: urls,
             reuse_port: false,
             trusts_old_disk: false,
+            moved_to: Vec::new(),
             peer_tls: None,
             client_urls: Vec::new(),
             heartbeat_interval: Duration::from_millis(100),

@@ -16,6 +16,20 @@ pub enum StartError {
         /// The data directory.
         path: String,
     },
+    /// The disk last ran at another address, and no operator has confirmed a move.
+    #[error(
+        "this data directory last ran at {last}, and now advertises {now}, so it may be a copy of member {name}. If the member has \
+         moved, run `althing members update {name} --peer-urls {now}`, or start it with --moved-to={now}. To make a separate cluster \
+         of a copy, run `althing repair-quorum` on it"
+    )]
+    Moved {
+        /// The member's name.
+        name: String,
+        /// The peer URLs of its last start.
+        last: String,
+        /// Those of this start.
+        now: String,
+    },
     /// The member could not learn its identity from the cluster.
     #[error(transparent)]
     Join(#[from] JoinError),

@@ -17,6 +17,7 @@
 //! - `WriteFailureIsCrash`: a failed write or sync stops the replica, which then recovers as after a crash.
 //! - `FailStop`: a broken invariant stops this replica and no other, and none of that batch's outputs is released.
 
+mod address_file;
 mod applied_mark;
 mod apply_thread;
 mod audit;

@@ -23,6 +23,7 @@ use tokio::sync::oneshot;
 use transport::{Acceptor, Listening, Outbox, Peers};
 use types::SessionId;
 
+use crate::address_file;
 use crate::apply_thread::{ApplyStart, Audits};
 use crate::audit::{AuditSchedule, Auditor};
 use crate::binding::Binding;
@@ -203,6 +204,8 @@ fn launch<P: Driven>(
     let id = identity.member;
     let waits_for_room = member_dir.as_deref().filter(|_| config.group.is_none()).map(WaitsForRoom::below);
     if let (None, Some(directory)) = (&config.group, member_dir.clone()) {
+        let applied = state.members.as_ref().map(|members| &members.membership);
+        address_file::check_and_record(config, &directory, &identity, applied)?;
         let stored =
             MemberIdentity::read_versioned(&directory)?.map_or(Version::UNBOUND, |(_, version)| version);
         config.port.version.open(stored, move |version| MemberIdentity::raise_version(&directory, version));

@@ -23,6 +23,8 @@ sim_hooks::bugs! {
     SpillEndsEarly,
     /// A replica loads a peer's state and goes on, although that state is not on its disk
     InstallIsNotDurable,
+    /// A copy of the disk of a member that is down starts at another address, although no operator has confirmed a move
+    CopyTakesThePlace,
 }
 
 #[cfg(development)]

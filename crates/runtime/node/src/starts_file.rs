@@ -13,6 +13,7 @@ use transport::{Starts, StartsConfig, StartsStore, StoredPeer, process_id};
 use types::Wire;
 use types::sync::lock;
 
+use crate::address_file;
 use crate::config::Config;
 use crate::errors::{NodeError, StartError};
 use crate::member_file::replace;
@@ -161,6 +162,11 @@ pub(crate) fn last_name(member: &Path) -> Option<String> {
     read::<OwnStarts>(member, OWN).map(|own| own.name)
 }
 
+/// Whether the member in this directory has ever followed another member's process.
+pub(crate) fn has_met_peers(member: &Path) -> bool {
+    read::<Vec<StoredPeer>>(member, PEERS).is_some_and(|peers| !peers.is_empty())
+}
+
 /// After the repair of a lost quorum, what this replica holds counts as committed, whatever any member has acknowledged before.
 pub(crate) fn accept_as_current(member: &Path) -> io::Result<()> {
     if let Some(own) = read::<OwnStarts>(member, OWN).filter(|own| own.is_old) {
@@ -169,11 +175,12 @@ pub(crate) fn accept_as_current(member: &Path) -> io::Result<()> {
     if member.join(PEERS).exists() {
         write(member, PEERS, &Vec::<StoredPeer>::new())?;
     }
+    address_file::forget(member)?;
     old_disk::unmark(member)
 }
 
 /// `None` if the file is missing or damaged. A disk without its starts looks old to its peers, and is repaired.
-fn read<T: Wire>(member: &Path, name: &str) -> Option<T> {
+pub(crate) fn read<T: Wire>(member: &Path, name: &str) -> Option<T> {
     let bytes = match fs::read(member.join(name)) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
@@ -189,7 +196,7 @@ fn read<T: Wire>(member: &Path, name: &str) -> Option<T> {
     content
 }
 
-fn write(member: &Path, name: &str, content: &impl Wire) -> io::Result<()> {
+pub(crate) fn write(member: &Path, name: &str, content: &impl Wire) -> io::Result<()> {
     let mut bytes = vec![FORMAT];
     content.encode(&mut bytes);
     crc32c::crc32c(&bytes).encode(&mut bytes);

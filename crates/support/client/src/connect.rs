@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 
 use api_types::KEYSPACE_METADATA;
+use api_types::decision::OPERATOR_HEADER;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use etcd_proto::Channel;
@@ -52,6 +53,7 @@ pub struct Client {
     credentials: Arc<Credentials>,
     /// How long an answer may take.
     timeout: Duration,
+    is_operator: bool,
     /// Whether answers are printed as JSON.
     pub json: bool,
 }
@@ -61,6 +63,7 @@ pub(super) struct Peer {
     credentials: Arc<Credentials>,
     /// Whether it exchanges the password for a token when it connects.
     logs_in: bool,
+    is_operator: bool,
     connection: Mutex<Arc<Connection>>,
 }
 
@@ -75,10 +78,15 @@ pub(super) struct Connection {
 impl Client {
     /// A client of these endpoints, as [`authority`] returns them. Connects to none of them yet.
     pub fn new(endpoints: &[String], credentials: Arc<Credentials>, json: bool) -> Client {
+        Client::build(endpoints, credentials, json, false)
+    }
+
+    fn build(endpoints: &[String], credentials: Arc<Credentials>, json: bool, is_operator: bool) -> Client {
         let peer = |address: &String| Peer {
             address: address.clone(),
             credentials: credentials.clone(),
             logs_in: true,
+            is_operator,
             connection: Mutex::default(),
         };
         Client {
@@ -86,8 +94,29 @@ impl Client {
             preferred: Arc::default(),
             credentials,
             timeout: ANSWER_TIMEOUT,
+            is_operator,
             json,
         }
+    }
+
+    /// A client of the same endpoints that a cluster answers even while it [waits for a decision](api_types::decision). So are the
+    /// clients that are made from it.
+    #[must_use]
+    pub fn as_operator(&self) -> Client {
+        Client::build(&self.addresses(), self.credentials.clone(), self.json, true).with_timeout(self.timeout)
+    }
+
+    /// Whether it comes from [`as_operator`](Client::as_operator).
+    pub fn is_operator(&self) -> bool {
+        self.is_operator
+    }
+
+    fn derive(&self, endpoints: &[String], credentials: Arc<Credentials>) -> Client {
+        Client::build(endpoints, credentials, self.json, self.is_operator)
+    }
+
+    fn addresses(&self) -> Vec<String> {
+        self.endpoints.iter().map(|peer| peer.address.clone()).collect()
     }
 
     /// The keyspace of `--keyspace`.
@@ -100,8 +129,7 @@ impl Client {
     pub fn in_keyspace(&self, name: &str) -> Client {
         let credentials =
             Credentials { keyspace: Some(name.to_owned()), ..Credentials::clone(&self.credentials) };
-        let addresses: Vec<String> = self.endpoints.iter().map(|peer| peer.address.clone()).collect();
-        Client::new(&addresses, Arc::new(credentials), self.json).with_timeout(self.timeout)
+        self.derive(&self.addresses(), Arc::new(credentials)).with_timeout(self.timeout)
     }
 
     /// A client of the same endpoints that logs in as another user.
@@ -109,8 +137,7 @@ impl Client {
     pub fn as_user(&self, name: &str, password: &str) -> Client {
         let user = Some((name.to_owned(), password.to_owned()));
         let credentials = Credentials { user, ..Credentials::clone(&self.credentials) };
-        let addresses: Vec<String> = self.endpoints.iter().map(|peer| peer.address.clone()).collect();
-        Client::new(&addresses, Arc::new(credentials), self.json).with_timeout(self.timeout)
+        self.derive(&self.addresses(), Arc::new(credentials)).with_timeout(self.timeout)
     }
 
     /// A client of the same endpoints for a JSON API that works without a quorum. Logging in and checking `--keyspace` need one, so it
@@ -121,6 +148,7 @@ impl Client {
             address: peer.address.clone(),
             credentials: self.credentials.clone(),
             logs_in: false,
+            is_operator: self.is_operator,
             connection: Mutex::default(),
         };
         Client { endpoints: self.endpoints.iter().map(peer).collect(), ..self.clone() }
@@ -135,7 +163,13 @@ impl Client {
         credentials: Arc<Credentials>,
     ) -> BoxFuture<'static, Result<Channel, CallError>> {
         Box::pin(async move {
-            let peer = Peer { address, credentials, logs_in: true, connection: Mutex::default() };
+            let peer = Peer {
+                address,
+                credentials,
+                logs_in: true,
+                is_operator: false,
+                connection: Mutex::default(),
+            };
             peer.connect(&Connection::default()).await
         })
     }
@@ -149,7 +183,7 @@ impl Client {
     pub fn each(&self) -> Vec<(String, Client)> {
         let alone = |peer: &Peer| {
             let only = std::slice::from_ref(&peer.address);
-            (peer.address.clone(), Client::new(only, self.credentials.clone(), self.json))
+            (peer.address.clone(), self.derive(only, self.credentials.clone()))
         };
         self.endpoints.iter().map(alone).collect()
     }
@@ -157,7 +191,7 @@ impl Client {
     /// A client of other endpoints, as [`authority`] returns them, with the same login.
     #[must_use]
     pub fn with_endpoints(&self, endpoints: &[String]) -> Client {
-        Client::new(endpoints, self.credentials.clone(), self.json).with_timeout(self.timeout)
+        self.derive(endpoints, self.credentials.clone()).with_timeout(self.timeout)
     }
 
     /// A client of the member at a URL, alone.
@@ -165,7 +199,7 @@ impl Client {
     /// # Errors
     /// It is none.
     pub fn at(&self, url: &str) -> Result<Client, Failure> {
-        Ok(Client::new(&[authority(url)?], self.credentials.clone(), self.json))
+        Ok(self.derive(&[authority(url)?], self.credentials.clone()))
     }
 
     /// Until when the certificate is good that this client shows, if it shows one.
@@ -217,6 +251,9 @@ impl Peer {
         let connect = async || {
             let Credentials { user, keyspace, .. } = &*self.credentials;
             let mut channel = Channel::from(self.dial(connection).await?);
+            if self.is_operator {
+                channel = channel.with_header(OPERATOR_HEADER, HeaderValue::from_static("true"));
+            }
             if !self.logs_in {
                 return Ok(match user {
                     Some(user) => channel.with_header("authorization", basic_authorization(user)),

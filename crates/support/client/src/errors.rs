@@ -137,7 +137,8 @@ impl CallError {
     /// Whether the member cannot serve now and promises that the call had no effect.
     pub fn had_no_effect(&self) -> bool {
         self.cause == Cause::Unavailable
-            && (self.detail.starts_with(CATCHING_UP) || self.detail == "no leader")
+            && (self.detail.starts_with(CATCHING_UP)
+                || ["no leader", api_types::decision::REFUSAL].contains(&&*self.detail))
     }
 }
 

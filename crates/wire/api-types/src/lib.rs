@@ -7,6 +7,7 @@
 pub mod backup;
 pub mod commit_test;
 pub mod credentials;
+pub mod decision;
 pub mod eventual;
 pub mod fork;
 pub mod groups;

@@ -53,6 +53,11 @@ const MEMBER: &[Flag] = &[
         "false",
         "Althing only: vote on an old copy of the data directory without waiting for its repair; this can lose acknowledged writes",
     ).switch(),
+    flag(
+        "moved-to",
+        "",
+        "Althing only: confirms that a member whose data directory last ran at another address has moved to one of these peer URLs",
+    ),
     flag("snapshot-count", "10000", "Applied entries between checkpoints, after which the log is truncated"),
     flag("snapshot-catchup-entries", "5000", "Log entries kept below a checkpoint for slow followers"),
     alias("experimental-snapshot-catchup-entries", "snapshot-catchup-entries"),

@@ -1,10 +1,11 @@
 //! One connection to the client port: sends each request to a route or to the model's API.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use http::{Method, Request, Response};
 
-use super::{ClientPort, KEYSPACE_HEADER, ListenerKind, has_grpc_content, named_keyspace};
+use super::{ClientPort, KEYSPACE_HEADER, ListenerKind, has_grpc_content, named_keyspace, operators_only};
 use crate::http::{
     Body, Cors, Rejection, RequestBody, Responder, ResponseBody, SiteGuard, from_network, full_body,
     hold_handshake,
@@ -107,6 +108,10 @@ impl Connection {
     ) -> Pending<'static, Response<ResponseBody>> {
         if self.is_forwarded {
             request.extensions_mut().insert(Forwarded);
+        } else if self.port.0.admits_only_operators.load(Ordering::Relaxed)
+            && !operators_only::admits(&request)
+        {
+            return Box::pin(operators_only::refuse(request.map(from_network)));
         }
         // A keyspace's own port has a policy, which the API applies before it passes a request on to a route.
         if self.keyspace.is_some() || !self.has_route(request.uri().path()) {

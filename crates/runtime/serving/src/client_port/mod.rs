@@ -10,9 +10,11 @@
 
 mod connection;
 mod kind;
+mod operators_only;
 mod settings;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, header};
 
@@ -60,6 +62,7 @@ struct Shared {
     settings: PortSettings,
     routes: Box<dyn Routes>,
     api: Arc<dyn KeyspaceApi>,
+    admits_only_operators: AtomicBool,
 }
 
 /// A route table, whatever the type of its callers.
@@ -75,7 +78,17 @@ impl ClientPort {
         routes: RouteTable<C>,
         api: Arc<dyn KeyspaceApi>,
     ) -> ClientPort {
-        ClientPort(Arc::new(Shared { settings, routes: Box::new(routes), api }))
+        ClientPort(Arc::new(Shared {
+            settings,
+            routes: Box::new(routes),
+            api,
+            admits_only_operators: false.into(),
+        }))
+    }
+
+    /// Refuses all requests but probes and an operator's commands, for as long as this port exists. Call it before the port listens.
+    pub fn admit_only_operators(&self) {
+        self.0.admits_only_operators.store(true, Ordering::Relaxed);
     }
 
     /// Serves a client or metrics URL until `tasks` stop.
