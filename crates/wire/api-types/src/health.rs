@@ -19,13 +19,30 @@ pub struct Condition {
     /// The gateway's route that fails because of it, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub route: Option<String>,
-    /// What is wrong. Every user may read it. Readers add the member's name.
+    /// What is wrong. Readers add the member's name.
     pub cause: String,
     /// What to do about it.
     pub advice: String,
+    /// Set if not every user may read the fields above. It travels only between members: [`Condition::redact`] removes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub restriction: Option<Box<Restriction>>,
     /// Names that only `root` may read. They leave the member only through [`Condition::disclose`].
     #[serde(skip)]
     pub private_names: Option<String>,
+}
+
+/// Who may read the names in a condition, and what the other users read instead.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restriction {
+    /// The scope of permissions in which a reader needs `name`. `None` admits only `root`.
+    pub scope: Option<String>,
+    /// The route, saga or resource.
+    pub name: String,
+    /// The cause without names.
+    pub cause: String,
+    /// The advice without names, if that differs.
+    pub advice: Option<String>,
 }
 
 /// The thing that a condition concerns.
@@ -33,7 +50,7 @@ pub struct Condition {
 pub struct ConditionSubject {
     /// `service`, `saga`, `transaction`, `delivery`, `fork`, or `lock`, whose id is its keyspace.
     pub kind: String,
-    /// Its name or id. It is empty if the thing belongs to a user, because every user may read a condition.
+    /// Its name or id. It is empty if the reader may not see it.
     pub id: String,
 }
 
@@ -90,6 +107,7 @@ impl Condition {
             route: None,
             cause,
             advice,
+            restriction: None,
             private_names: None,
         }
     }
@@ -128,6 +146,45 @@ impl Condition {
         }
     }
 
+    /// Shows its cause only to `root`. Other users read `public_cause`.
+    #[must_use]
+    pub fn for_root(self, public_cause: impl ToString) -> Condition {
+        let cause = public_cause.to_string();
+        let restriction = Restriction { scope: None, name: String::new(), cause, advice: None };
+        Condition { restriction: Some(Box::new(restriction)), ..self }
+    }
+
+    /// The same, but users who may read `name` in `scope` get its cause too. An empty name needs all of the scope.
+    #[must_use]
+    pub fn for_readers(self, scope: &str, name: &str, public_cause: impl ToString) -> Condition {
+        let (scope, name, cause) = (Some(scope.to_owned()), name.to_owned(), public_cause.to_string());
+        Condition { restriction: Some(Box::new(Restriction { scope, name, cause, advice: None })), ..self }
+    }
+
+    /// Replaces the advice too, for the users who get the public cause.
+    #[must_use]
+    pub fn with_public_advice(mut self, advice: &str) -> Condition {
+        if let Some(restriction) = &mut self.restriction {
+            restriction.advice = Some(advice.to_owned());
+        }
+        self
+    }
+
+    /// Prepares it for one reader, who gets its restricted names only if `may_read` says so.
+    pub fn redact(&mut self, may_read: impl FnOnce(&Restriction) -> bool) {
+        let Some(restriction) = self.restriction.take().filter(|it| !may_read(it)) else { return };
+        let Restriction { cause, advice, .. } = *restriction;
+        (self.cause, self.route) = (cause, None);
+        if let Some(advice) = advice {
+            self.advice = advice;
+        }
+        // The ids of the other kinds are services and keyspaces, which every user may list.
+        if let Some(subject) = self.subject.as_mut().filter(|it| matches!(&*it.kind, "saga" | "transaction"))
+        {
+            subject.id.clear();
+        }
+    }
+
     /// Says which route of the gateway fails because of it, so that the dashboard shows the route's errors as its effect.
     #[must_use]
     pub fn failing_route(self, route: &str) -> Condition {
@@ -150,12 +207,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn with_authentication_on_names_are_sent_only_once_they_are_disclosed() {
-        let stuck = |is_on| Condition::warning("stuck", "it hangs", "").naming("mailer".to_owned(), is_on);
-        let mut private = stuck(true);
-        assert!(!serde_json::to_string(&private).unwrap().contains("mailer"));
-        private.disclose();
-        assert_eq!(private.cause, "it hangs (mailer)");
-        assert_eq!(private, stuck(false));
+    fn a_restricted_name_reaches_only_its_readers_also_by_way_of_another_member() {
+        let own = Condition::warning("stuck", "saga order-7 hangs", "show order-7")
+            .about("saga", "order-7")
+            .failing_route("order-7")
+            .for_readers("sagas", "order-7", "a saga hangs")
+            .with_public_advice("list them");
+        let shown = |may_read| {
+            let mut sent: Condition = serde_json::from_str(&serde_json::to_string(&own).unwrap()).unwrap();
+            sent.redact(|_| may_read);
+            sent
+        };
+        assert_eq!(shown(true), Condition { restriction: None, ..own.clone() });
+        assert_eq!(shown(false), Condition::warning("stuck", "a saga hangs", "list them").about("saga", ""));
     }
 }
