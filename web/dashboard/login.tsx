@@ -1,10 +1,10 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { Notice } from "./components/states";
-import { logIn, toApiError } from "./lib/api";
+import { logIn, logOutProblem, toApiError } from "./lib/api";
 import { sentence } from "./lib/format";
 
 export function Login() {
-  const [refusal, setRefusal] = useState<string>();
+  const [refusal, setRefusal] = useState(logOutProblem);
   const [isBusy, setBusy] = useState(false);
   const name = useRef<HTMLInputElement>(null);
   const password = useRef<HTMLInputElement>(null);

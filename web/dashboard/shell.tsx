@@ -112,7 +112,7 @@ function Sidebar({ current, session }: { current: Page; session: Session }) {
           </span>
         )}
         {hasToken() && (
-          <button class="icon-button" onClick={logOut} aria-label="Log out" title="Log out">
+          <button class="icon-button" onClick={() => void logOut()} aria-label="Log out" title="Log out">
             <Icon name="exit" />
           </button>
         )}

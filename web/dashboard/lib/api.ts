@@ -13,6 +13,8 @@ const OWN_PAGE = { "althing-same-origin": "1" };
 const TOKEN_KEY = "althing-token";
 const CREDENTIALS_EVENT = "credentialschange";
 
+let isLoggingOut = false;
+
 export interface Session {
   needs_login: boolean;
   user: string | null;
@@ -71,8 +73,9 @@ async function call<T>(path: string, request: RequestInit): Promise<T> {
     ...request,
     cache: "no-store",
   });
-  if (response.status === 401 && token !== null) {
-    logOut();
+  // During a logout, the answer to that request comes last, and says whether it has worked.
+  if (response.status === 401 && token !== null && !isLoggingOut) {
+    forgetToken();
   }
   return read(response);
 }
@@ -80,6 +83,7 @@ async function call<T>(path: string, request: RequestInit): Promise<T> {
 export async function logIn(name: string, password: string): Promise<void> {
   const response = await fetch(`${BASE}dashboard/session`, { method: "POST", headers: OWN_PAGE, body: JSON.stringify({ name, password }) });
   sessionStorage.setItem(TOKEN_KEY, (await read<{ token: string }>(response)).token);
+  logOutProblem = undefined;
   dispatchEvent(new Event(CREDENTIALS_EVENT));
 }
 
@@ -88,7 +92,24 @@ export function hasToken(): boolean {
   return sessionStorage.getItem(TOKEN_KEY) !== null;
 }
 
-export function logOut(): void {
+/** Why the last logout did not reach every member, if it did not. */
+export let logOutProblem: string | undefined;
+
+/** Ends the login on the server, so that copies of this tab lose it too. This tab forgets the token whatever the answer. */
+export async function logOut(): Promise<void> {
+  isLoggingOut = true;
+  try {
+    await call("dashboard/session", { method: "DELETE", signal: AbortSignal.timeout(TIMEOUT_MS) });
+  } catch (error) {
+    const { status, message } = toApiError(error);
+    // With 401 the login had ended already.
+    logOutProblem = status === 401 ? undefined : `copies of this tab may still be logged in: ${message}`;
+  }
+  isLoggingOut = false;
+  forgetToken();
+}
+
+function forgetToken(): void {
   sessionStorage.removeItem(TOKEN_KEY);
   dispatchEvent(new Event(CREDENTIALS_EVENT));
 }

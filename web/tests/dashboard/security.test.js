@@ -103,8 +103,10 @@ test("with authentication on, a user logs in and sees only what their roles allo
     "user add alice:alicepw",
     "role add app",
     "role grant-permission app read app --prefix",
+    "role grant-permission app read app --prefix --keyspace redis",
     "role grant-permission app write secret --prefix",
-    "role grant-permission app read /althing/routes/public",
+    "role grant-permission app write secret --prefix --keyspace redis",
+    "role grant-permission app read public --scope routes",
     "user grant-role alice app",
     "user add watcher:watcherpw",
     "user grant-role watcher althing:monitoring",
@@ -139,7 +141,12 @@ test("with authentication on, a user logs in and sees only what their roles allo
   await screenshot(page, "denied");
   assert.deepEqual(await page.context().cookies(), []);
 
+  const headers = { authorization: `Bearer ${await page.evaluate(() => sessionStorage.getItem("althing-token"))}` };
+  const statusOfCopiedTab = async () => (await fetch(`${cluster.url}/althing/v1/dashboard/keys`, { headers })).status;
+  assert.equal(await statusOfCopiedTab(), 200);
   await page.getByRole("button", { name: "Log out" }).click();
+  await page.getByRole("heading", { name: "Log in to Althing" }).waitFor();
+  assert.equal(await statusOfCopiedTab(), 401);
   await logIn(page, "watcher", "watcherpw");
   await goTo(page, "Anomalies");
   await page.getByText("Nothing abnormal").or(page.locator(".incident")).first().waitFor();

@@ -155,7 +155,7 @@ impl Outputs {
             path => LogOutput::File(path.into()),
         });
         let open = |output: LogOutput| {
-            LogQueue::open(output.clone(), Duration::ZERO).map_err(|error| {
+            LogQueue::open(output.clone(), Duration::ZERO).map(LogQueue::with_audit).map_err(|error| {
                 Failure::new(format_args!("--log-outputs: cannot open {output}: {error}"))
                     .next("use stderr, stdout or a writable file")
             })

@@ -20,6 +20,17 @@ pub(crate) fn dashboard_log_in() -> Operation {
         .response(200, "The token.", Schema::of::<Login>())
 }
 
+/// `DELETE /althing/v1/dashboard/session`.
+pub(crate) fn dashboard_log_out() -> Operation {
+    Operation::new("dashboard", "dashboardLogOut", "End the login whose token the request shows")
+        .status(200, "Every member that reaches a quorum refuses the token.")
+        .error(400, "The request shows a password, a certificate or a lasting token.")
+        .error(
+            412,
+            "`not_upgraded`: only this member refuses the token, because the cluster is below version 8.",
+        )
+}
+
 /// `GET /althing/v1/dashboard/cluster`.
 pub(crate) fn dashboard_cluster() -> Operation {
     Operation::new(

@@ -40,6 +40,7 @@ impl Dashboard {
         let at = |name: &str| format!("{API_PATH}{name}");
         let get = |name, access, operation, handler| Route::get(&at(name), access, Some(operation), handler);
         let log_in = handler(self, Dashboard::log_in);
+        let log_out = handler(self, Dashboard::log_out);
         let change = handler(self, Dashboard::change);
         let no_route = handler(&(), async |(), _, request| Err(ApiError::no_route(&request)));
         [
@@ -49,6 +50,7 @@ impl Dashboard {
                 handler(&(), async |(), _, request| assets::answer(&request)),
             ),
             Route::post(&at("session"), Access::Public, Some(openapi::dashboard_log_in()), log_in),
+            Route::delete(&at("session"), Access::LocalUser, Some(openapi::dashboard_log_out()), log_out),
             get("session", Access::Optional, openapi::dashboard_session(), handler(self, Dashboard::session)),
             get("cluster", Access::User, openapi::dashboard_cluster(), handler(self, Dashboard::overview)),
             get("gateways", Access::User, openapi::dashboard_gateways(), handler(self, Dashboard::gateways)),
@@ -68,12 +70,18 @@ impl Dashboard {
         Ok(json::ok(&session::log_in(&self.host, request).await?))
     }
 
+    async fn log_out(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        let (head, _) = request.into_parts();
+        self.host.log_out(&head.headers).await?;
+        Ok(json::ok(&serde_json::Map::new()))
+    }
+
     async fn session(self: Arc<Self>, caller: Identity, _: Request<Body>) -> Outcome {
         Ok(json::ok(&session::current(&self.host, &caller)?))
     }
 
-    async fn overview(self: Arc<Self>, _: Identity, _: Request<Body>) -> Outcome {
-        Ok(json::ok(&self.cluster.overview().await))
+    async fn overview(self: Arc<Self>, caller: Identity, _: Request<Body>) -> Outcome {
+        Ok(json::ok(&self.cluster.overview(&caller).await))
     }
 
     async fn gateways(self: Arc<Self>, caller: Identity, _: Request<Body>) -> Outcome {

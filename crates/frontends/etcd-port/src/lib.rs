@@ -27,6 +27,7 @@ mod compactor;
 mod config;
 mod context;
 mod convert;
+mod cut_off;
 mod encode;
 mod endpoints;
 mod errors;

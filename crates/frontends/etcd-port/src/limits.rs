@@ -3,7 +3,7 @@
 //! They are checked before a command is proposed, not when it is applied: members of an earlier version would execute what these
 //! refuse. Limits that the state machine enforces itself are in `etcd_machine::validate`.
 
-use etcd_machine::{AuthChange, Permission, Reader};
+use etcd_machine::{AuthChange, Grant, Permission, Reader, Scope};
 use tonic::Status;
 
 use crate::errors;
@@ -48,16 +48,16 @@ pub(crate) fn check_grant(reader: &Reader, change: &AuthChange) -> Result<(), St
             let after = held.iter().filter(|old| *old != new).chain([new]);
             after.map(|role| role.len() + GRANT_OVERHEAD_BYTES).sum()
         }
-        AuthChange::Scoped { role, revokes: false, .. } => {
-            let size = |rule: &etcd_machine::Rule| {
-                Some(
-                    rule.scope.as_ref()?.to_string().len()
-                        + rule.permission.key.len()
-                        + rule.permission.range_end.len()
-                        + 2 * GRANT_OVERHEAD_BYTES,
-                )
+        AuthChange::Scoped { role, grant: Grant { scope, permission: new }, revokes: false } => {
+            let rules = reader.role_policy(role).unwrap_or_default().rules;
+            let held = rules.iter().filter_map(|rule| Some((rule.scope.as_ref()?, &rule.permission)));
+            let stays = |(own, old): &(&Scope, &Permission)| {
+                (*own, &old.key, &old.range_end) != (scope, &new.key, &new.range_end)
             };
-            reader.role_policy(role).unwrap_or_default().rules.iter().filter_map(size).sum()
+            let size = |(scope, it): (&Scope, &Permission)| {
+                scope.to_string().len() + it.key.len() + it.range_end.len() + 2 * GRANT_OVERHEAD_BYTES
+            };
+            held.filter(stays).chain([(scope, new)]).map(size).sum()
         }
         _ => 0,
     };

@@ -59,8 +59,9 @@ async fn route_rare(
 ) -> Response<Body> {
     match method.describe().2 {
         Kind::Unary => {
+            let addressed = auth::Addressed::of(request);
             let handler: ErasedHandler<'_, _> =
-                Box::new(move |call, bytes| answer_unary(context, method, call, bytes));
+                Box::new(move |call, bytes| answer_unary(context, method, addressed, call, bytes));
             unary_erased(context, method, request, handler).await
         }
         Kind::ServerStream => {
@@ -77,14 +78,15 @@ async fn route_rare(
 fn answer_unary(
     context: &Arc<ServerContext>,
     method: Method,
+    addressed: auth::Addressed,
     call: Call,
     bytes: Bytes,
 ) -> Pending<'_, Result<Body, Status>> {
     macro_rules! answer {
-        ($handler:path) => {
+        ($handler:path $(, $more:expr)?) => {
             Box::pin(async move {
                 let message = Decode::from_message(bytes)?;
-                $handler(context, call, message).await?.into_body()
+                $handler(context, call, message $(, $more)?).await?.into_body()
             })
         };
     }
@@ -93,6 +95,9 @@ fn answer_unary(
         ($handler:path) => {
             Box::pin(async move {
                 let message = Decode::from_message(bytes)?;
+                if !is_upkeep(method) {
+                    auth::admit_administration(context)?;
+                }
                 let audit = auth::Administration::begin(context, &call, format!("{message:?}"));
                 audit.end($handler(context, call, message).await)?.into_body()
             })
@@ -133,11 +138,11 @@ fn answer_unary(
         Method::UserGrantRole => answer!(auth::user_grant_role),
         Method::UserRevokeRole => answer!(auth::user_revoke_role),
         Method::RoleAdd => answer!(auth::role_add),
-        Method::RoleGet => answer!(auth::role_get),
+        Method::RoleGet => answer!(auth::role_get, &addressed),
         Method::RoleList => answer!(auth::role_list),
         Method::RoleDelete => answer!(auth::role_delete),
-        Method::RoleGrantPermission => answer!(auth::role_grant_permission),
-        Method::RoleRevokePermission => answer!(auth::role_revoke_permission),
+        Method::RoleGrantPermission => answer!(auth::role_grant_permission, &addressed),
+        Method::RoleRevokePermission => answer!(auth::role_revoke_permission, &addressed),
         Method::Authenticate => answer!(auth::authenticate),
         Method::ChangeGrant => answer!(auth::change_grant),
         Method::ListGrants => answer!(auth::list_grants),
@@ -183,6 +188,11 @@ fn open_stream(
         }),
         _ => unreachable!("{method:?} is not answered with a stream"),
     }
+}
+
+/// These free space or keep the cluster serving, so they go on while the audit log is blocked. Alarms and snapshots do too.
+fn is_upkeep(method: Method) -> bool {
+    matches!(method, Method::Compact | Method::Defragment | Method::MoveLeader)
 }
 
 /// Reading the alarms is not audited; changing them is.

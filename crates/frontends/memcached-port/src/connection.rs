@@ -151,6 +151,9 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
     /// Answers the input in a plain call, if it is one `get` that this member's replica can answer now. Otherwise it leaves no trace.
     #[inline]
     fn answer_lone_get(&mut self, rights: Option<&Rights>) -> bool {
+        if self.users.accounts().check_contact().is_err() {
+            return false;
+        }
         let Some(LoneGet { key, format, end }) = self.protocol.lone_get(&self.input) else { return false };
         let mut used = Vec::new();
         let answered = self.backend.read_local(self.round, |state| {
@@ -278,6 +281,10 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
         awaited_writes: impl Fn() -> usize,
         tracing: &mut Tracing,
     ) -> Result<Vec<Reply>, Unavailable> {
+        self.users.accounts().check_contact().map_err(Unavailable::of)?;
+        if operations.iter().any(|operation| matches!(operation.action, Action::Flush { .. })) {
+            self.users.access_log().admit_administration().map_err(Unavailable::of)?;
+        }
         let backend = self.backend;
         let first_write = operations.iter().find(|operation| !operation.is_read());
         let class = first_write.map_or(Class::Get, |operation| Class::of(&operation.action));

@@ -29,7 +29,7 @@ pub(crate) struct Login {
 pub(crate) enum Refresh {
     Unchanged,
     Rights(Rights),
-    /// Its password has to be checked again. Passwords are not kept, but clients send them on every new connection.
+    /// Its login has to be checked again, by another member if this one is cut off. Passwords are not kept, but clients send them on every new connection.
     Reconnect,
 }
 
@@ -75,6 +75,10 @@ impl Login {
     }
 
     pub(crate) fn refresh(&mut self, service: &Service) -> Refresh {
+        let accounts = service.host.users().accounts();
+        if accounts.is_cut_off() && accounts.on_port(&self.peer).check_contact().is_err() {
+            return Refresh::Reconnect;
+        }
         let status = service.users.auth_status();
         let previous = self.checked.replace(status);
         if previous == Some(status) {

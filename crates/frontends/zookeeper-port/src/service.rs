@@ -125,7 +125,8 @@ impl Service {
 
     /// Closes connections while the replica is cut off or stalled, and wakes idle ones when users or roles have changed.
     async fn supervise_connections(&self) {
-        let mut auth_status = self.users.auth_status();
+        let look = || (self.users.auth_status(), self.host.users().accounts().is_cut_off());
+        let mut seen = look();
         loop {
             tokio::time::sleep(SUPERVISION_INTERVAL).await;
             let is_out = self.store.node().outage().is_some();
@@ -138,8 +139,8 @@ impl Service {
             } else if is_out {
                 self.store.replica().drop_connections();
             }
-            let latest = self.users.auth_status();
-            if std::mem::replace(&mut auth_status, latest) != latest {
+            let latest = look();
+            if std::mem::replace(&mut seen, latest) != latest {
                 self.store.replica().wake_connections();
             }
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use storage::EngineError;
+use types::ColdSort;
 
 use crate::auth;
 use crate::branch::{self, BranchId};
@@ -13,6 +14,7 @@ use crate::lease;
 use crate::range::WrittenPairs;
 use crate::record::{Change, OldPair, Pair};
 use crate::snapshot::Snapshot;
+use crate::users::OWN_KEYSPACE;
 use crate::write::Writer;
 use crate::{AuthStatus, EventKind, ImportedChange, KeyValue, LeaseId, Permission, Revision, User, values};
 
@@ -104,9 +106,15 @@ impl Backup {
         auth::users(&self.snapshot.store)
     }
 
-    /// Every role, sorted by name.
+    /// Every role, sorted by name, with the permissions that hold in this store, as etcd would keep them.
     pub fn roles(&self) -> Result<Vec<(String, Vec<Permission>)>, EngineError> {
-        auth::roles(&self.snapshot.store)
+        let mut roles = auth::roles(&self.snapshot.store)?;
+        for (name, permissions) in &mut roles {
+            *permissions = auth::role_policy(&self.snapshot.store, name)?.permissions_in(OWN_KEYSPACE);
+            // etcd searches them by key.
+            permissions.cold_sort_by(|a, b| a.key.cmp(&b.key));
+        }
+        Ok(roles)
     }
 
     /// Users and roles as they are stored, with all that etcd's format cannot hold. `None` if there are none.

@@ -86,6 +86,7 @@ pub use reader::Reader;
 pub use state_machine::{
     CheckpointError, CheckpointSummary, ChunkVerifier, Content, InstallError, StagedChunks,
 };
+pub use storage::EngineError;
 pub use usage::Usage;
 pub use users::{
     ANONYMOUS_ROLE, BACKUP_ROLE, BUILT_IN_ROLES, MIRROR_ROLE, MONITORING_ROLE, Policy, Rule, Verb,

@@ -1,13 +1,8 @@
 //! Reports the logs and name servers that hang. The member serves without them.
 
-use std::time::Duration;
-
 use os::{LogQueue, LogStatus};
 use serving::health::{Condition, Report};
 use serving::prometheus::{Collector, Text};
-
-/// A collector of logs that restarts is back sooner.
-const LOG_BLOCKED_AFTER: Duration = Duration::from_secs(5);
 
 pub(crate) struct Outside;
 
@@ -21,13 +16,13 @@ impl Collector for Outside {
     }
 
     fn report_health(&self, report: &mut Report) {
-        for LogStatus { output, blocked_for, dropped_lines } in LogQueue::statuses() {
-            if blocked_for >= LOG_BLOCKED_AFTER {
+        for LogStatus { output, blocked_for, dropped_lines, is_blocked, .. } in LogQueue::statuses() {
+            if is_blocked {
                 let seconds = blocked_for.as_secs();
                 report.add(Condition::warning(
                     "log_blocked",
                     format_args!("its log to {output} has been blocked for {seconds}s (dropped lines: {dropped_lines})"),
-                    "check what reads that output, or its file system; the member serves on, and drops the lines that it cannot queue",
+                    "check what reads that output, or its file system; the member serves data, but refuses administration while no output takes its audit log",
                 ));
             }
         }

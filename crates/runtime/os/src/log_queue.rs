@@ -20,6 +20,9 @@ use crate::LogFile;
 /// As much again may be with the output's thread.
 const BUFFER_BYTES_MAX: usize = 8 << 20;
 
+/// A collector of logs that restarts is back sooner.
+const BLOCKED_AFTER: Duration = Duration::from_secs(5);
+
 /// One write has about this much, so that a reader which is only slow shows progress.
 const WRITE_BYTES: usize = 64 << 10;
 
@@ -50,6 +53,10 @@ pub struct LogStatus {
     pub blocked_for: Duration,
     /// The lines that found the buffer full, or whose write failed.
     pub dropped_lines: u64,
+    /// Whether a new line is at risk: the output has taken nothing for seconds, or the buffer is half full.
+    pub is_blocked: bool,
+    /// Whether it is an output of the audit log.
+    pub has_audit: bool,
 }
 
 /// The queue before one output. Its thread ends after the queue has been dropped.
@@ -74,6 +81,7 @@ struct State {
     /// Whether the thread waits for lines. Only then does a push cost a system call.
     is_parked: bool,
     is_closed: bool,
+    has_audit: bool,
     dropped_lines: u64,
 }
 
@@ -114,6 +122,13 @@ impl LogQueue {
         queues.retain(|queue| queue.strong_count() > 0);
         queues.push(Arc::downgrade(&queue.0));
         Ok(queue)
+    }
+
+    /// Marks it as an output of the audit log.
+    #[must_use]
+    pub fn with_audit(self) -> LogQueue {
+        self.0.state().has_audit = true;
+        self
     }
 
     /// Adds a line with its line end, or drops it. It never waits for the output.
@@ -170,7 +185,10 @@ impl Shared {
     fn status(&self) -> LogStatus {
         let state = self.state();
         let (blocked_for, dropped_lines) = (state.blocked_for(), state.dropped_lines);
-        LogStatus { output: self.output.clone(), blocked_for, dropped_lines }
+        // The other half is for the lines of the work that was admitted before.
+        let is_blocked = blocked_for >= BLOCKED_AFTER || state.lines.len() >= BUFFER_BYTES_MAX / 2;
+        let has_audit = state.has_audit;
+        LogStatus { output: self.output.clone(), blocked_for, dropped_lines, is_blocked, has_audit }
     }
 
     fn flush(&self) -> bool {
@@ -258,7 +276,9 @@ mod tests {
         const LINES: u64 = 20_000;
         let (writer, reader) = UnixStream::pair().unwrap();
         let queue = LogQueue::open_with(LogOutput::Stderr, Duration::ZERO, || Ok(Box::new(writer))).unwrap();
+        assert!(!queue.status().is_blocked);
         (0..LINES).for_each(|number| queue.push(format!("{number:999}\n").as_bytes()));
+        assert!(queue.status().is_blocked);
         assert!(!queue.flush());
         let LogStatus { blocked_for, dropped_lines, .. } = queue.status();
         assert!(dropped_lines > 0 && !blocked_for.is_zero());

@@ -13,6 +13,7 @@ use std::time::Instant;
 use std::{fmt, mem};
 
 use metrics::Counter;
+use os::{LogQueue, LogStatus};
 
 use crate::health::ErrorKind;
 use crate::refusals;
@@ -33,7 +34,7 @@ const TEXT_CHARS_MAX: usize = 128;
 pub struct Client<'a> {
     /// Its address.
     pub address: IpAddr,
-    /// The user that it is, or claims to be in a failed login.
+    /// The user that it is. In a failed login it is the name that was given, but only if such a user exists.
     pub user: Option<&'a str>,
 }
 
@@ -65,6 +66,13 @@ pub enum AccessKind {
         keys: u64,
     },
 }
+
+/// An administrative request was refused, because its line might be missing from the audit log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "this member refuses administration while its audit log is blocked: use another member, or unblock the log"
+)]
+pub struct AuditBlocked;
 
 /// The records of one member that have not been taken yet.
 pub struct AccessLog {
@@ -108,6 +116,14 @@ impl AccessLog {
     /// A client's token was refused. That is no sign of an intrusion: clients renew theirs only after such a refusal.
     pub fn token_refused(&self, client: Client<'_>, protocol: &str, operation: &str) {
         self.audit_refusal("invalid token", client, format_args!("{protocol}: {operation}"));
+    }
+
+    /// Checks that an administrative request can be recorded. Call it before the request has any effect.
+    ///
+    /// # Errors
+    /// Every output of the audit log is blocked.
+    pub fn admit_administration(&self) -> Result<(), AuditBlocked> {
+        check_outputs(&LogQueue::statuses())
     }
 
     /// A client made an administrative request. `what` has its outcome, and no secret.
@@ -194,6 +210,12 @@ impl fmt::Debug for AccessLog {
     }
 }
 
+fn check_outputs(logs: &[LogStatus]) -> Result<(), AuditBlocked> {
+    let outputs = || logs.iter().filter(|log| log.has_audit);
+    // A program that embeds a member has no such queue.
+    if outputs().count() > 0 && outputs().all(|log| log.is_blocked) { Err(AuditBlocked) } else { Ok(()) }
+}
+
 fn shorten(text: &str) -> String {
     text.chars().take(TEXT_CHARS_MAX).collect()
 }
@@ -205,6 +227,20 @@ mod tests {
     use super::*;
 
     const ALICE: Client<'_> = Client { address: IpAddr::V4(Ipv4Addr::LOCALHOST), user: Some("alice") };
+
+    #[test]
+    fn administration_is_refused_only_while_no_output_takes_the_audit_log() {
+        let log = |has_audit, is_blocked| LogStatus {
+            output: os::LogOutput::Stderr,
+            blocked_for: std::time::Duration::ZERO,
+            dropped_lines: 0,
+            is_blocked,
+            has_audit,
+        };
+        assert_eq!(check_outputs(&[log(true, true), log(false, false)]), Err(AuditBlocked));
+        assert_eq!(check_outputs(&[log(true, true), log(true, false)]), Ok(()));
+        assert_eq!(check_outputs(&[log(false, true)]), Ok(()));
+    }
 
     #[test]
     fn a_busy_client_is_recorded_once_until_the_records_are_taken() {

@@ -168,7 +168,7 @@ impl Keyspaces {
     ///
     /// # Errors
     /// It may be new, and has not been raised.
-    pub(crate) async fn raise_if_new(&self) -> Result<(), KeyspaceError> {
+    pub async fn raise_if_new(&self) -> Result<(), KeyspaceError> {
         if !self.may_be_new() {
             return Ok(());
         }

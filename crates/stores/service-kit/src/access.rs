@@ -1,5 +1,7 @@
 //! Checks the access rules of the route table against the cluster's users.
 
+mod cut_off;
+
 use std::sync::Arc;
 
 use etcd_machine::{BUILT_IN_ROLES, Caller, Need, Scope, Verb};
@@ -27,7 +29,9 @@ impl Login<Identity> for Users {
                     _ => {}
                 }
             })?;
-            let verdict = authorize(&identity, access);
+            identity.outlasts_cut_off = access.allows_anonymous() || cut_off::is_exempt(&identity, request);
+            let verdict =
+                authorize(&identity, access).and_then(|()| self.check_member(&identity, access, request));
             if let Some(audit) = audit {
                 let token = shown.map(|text| text.strip_prefix("Bearer ").unwrap_or(text));
                 audit.identified(Admitted {
@@ -48,7 +52,9 @@ impl Login<Identity> for Users {
         if access.allows_anonymous() {
             return None;
         }
-        Some(Arc::new(GrantedAccess { identity: self.identity(caller.caller.clone()), access }))
+        let mut identity = self.identity(caller.caller.clone());
+        identity.outlasts_cut_off = caller.outlasts_cut_off;
+        Some(Arc::new(GrantedAccess { identity, access }))
     }
 
     fn observe(&self, request: &mut Request<Body>) -> Option<Observer> {
@@ -66,6 +72,8 @@ struct GrantedAccess {
 
 impl Recheck for GrantedAccess {
     fn check(&self) -> Result<(), ApiError> {
+        // A denial, since "unavailable" would let the response go on.
+        self.identity.check_contact().map_err(ApiError::denied)?;
         authorize(&self.identity, self.access)
     }
 
@@ -75,17 +83,26 @@ impl Recheck for GrantedAccess {
 }
 
 impl Users {
+    /// Refuses a caller with the right to the route, if this member cannot confirm its login or record its action.
+    fn check_member(&self, identity: &Identity, access: Access, request: &Parts) -> Result<(), ApiError> {
+        identity.check_contact().map_err(ApiError::unavailable)?;
+        if is_administrative(access, request) && cut_off::own_api(request) != cut_off::SESSION {
+            self.access_log().admit_administration().map_err(ApiError::unavailable)?;
+        }
+        Ok(())
+    }
+
     async fn caller(&self, access: Access, request: &Parts) -> Result<Identity, ApiError> {
         let (headers, peer) = (&request.headers, request.extensions.get::<Peer>());
         let has_credentials =
             headers.contains_key(header::AUTHORIZATION) || peer.is_some_and(|it| it.common_name.is_some());
+        // An empty token goes before the certificate: so an agent speaks for a caller who has no login.
+        let is_anonymous = credentials(headers).map_or(!has_credentials, str::is_empty);
         match access {
             Access::Public => Ok(self.identity(Caller::Nobody)),
             Access::Optional if self.is_enabled() && !has_credentials => Ok(self.identity(Caller::Nobody)),
             Access::LocalUser | Access::LocalRoot => self.local().identify(headers, peer).await,
-            Access::UserOrAnonymous(_) | Access::Read(_) | Access::Write(_)
-                if !has_credentials && credentials(headers).is_none_or(str::is_empty) =>
-            {
+            Access::UserOrAnonymous(_) | Access::Read(_) | Access::Write(_) if is_anonymous => {
                 self.anonymous().await
             }
             _ => self.identify(headers, peer).await,

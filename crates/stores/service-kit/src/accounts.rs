@@ -1,12 +1,16 @@
 //! The one check of passwords, tokens, certificates and roles, for every port of a member.
 
 mod changes;
+mod contact;
 mod freshness;
+mod logouts;
 mod peer_check;
 mod rights;
 
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use etcd_machine::{Caller, ReadError};
 use etcd_store::Handle;
@@ -17,13 +21,19 @@ use serving::login::{Bearer, PasswordError, Passwords, PortAuth, TokenInUse, Tok
 use tokio::sync::{broadcast, mpsc};
 
 use changes::Changes;
+use contact::Contact;
+pub use contact::{CUT_OFF_MAX, LoginsLapsed};
 use freshness::Freshness;
 pub use freshness::USERS_LEASE;
+use logouts::Logout;
 pub use peer_check::{UnconfirmedUsers, UsersCheck};
 pub use rights::{Granted, KeyspaceRights, denial};
 
 /// How many changes of users a port may be behind.
 const RECHECKS_MAX: usize = 64;
+
+/// How often a member looks for a lost quorum, and for logouts whose announcement it has missed.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Delays the acknowledgement of a change of users until all its clones are dropped, for at most [`USERS_LEASE`].
 #[derive(Clone, Debug)]
@@ -39,6 +49,13 @@ pub struct Accounts(Arc<Parts>, PortAuth);
 struct Parts {
     default: Handle,
     freshness: Arc<Freshness>,
+    contact: Contact,
+    /// The logouts at this member, which hold here before they are stored.
+    own_logouts: Mutex<Vec<Logout>>,
+    /// Of the record of logouts, when it was last read.
+    logouts_generation: Mutex<u64>,
+    /// Rises whenever this member learns of a logout.
+    logouts_seen: AtomicU64,
     changes: Changes,
     rechecks: broadcast::Sender<PendingRecheck>,
     reader: etcd_machine::Reader,
@@ -75,6 +92,10 @@ impl Accounts {
             Arc::new(Parts {
                 default: default.clone(),
                 freshness: Freshness::new(default.clone()),
+                contact: Contact::default(),
+                own_logouts: Mutex::default(),
+                logouts_generation: Mutex::default(),
+                logouts_seen: AtomicU64::default(),
                 changes: Changes::default(),
                 rechecks: broadcast::Sender::new(RECHECKS_MAX),
                 reader,
@@ -100,6 +121,18 @@ impl Accounts {
     /// Whether authentication is on.
     pub fn is_enabled(&self) -> bool {
         self.1.is_on(self.0.reader.auth_status().enabled)
+    }
+
+    /// Keeps the flags that every request reads up to date. It never returns.
+    pub(crate) async fn keep_looking(self) {
+        let mut served_at = Instant::now();
+        loop {
+            tokio::time::sleep(LOOK_EVERY).await;
+            self.look_at_contact(&mut served_at);
+            if let Err(error) = self.learn_logouts() {
+                tracing::debug!(%error, "cannot read the logouts");
+            }
+        }
     }
 
     /// Returns when users or roles may have changed since this call.
@@ -169,7 +202,9 @@ impl Accounts {
             Err(
                 reason @ (AccountError::WrongPassword | AccountError::Password(PasswordError::Throttled)),
             ) => {
-                self.0.access_log.login_failed(client, reason);
+                // Any other name may be a token or a password in the wrong field.
+                let exists = matches!(self.0.reader.user(name), Ok(Some(_)));
+                self.0.access_log.login_failed(Client { user: exists.then_some(name), ..client }, reason);
             }
             Err(_) => {}
         }
@@ -197,14 +232,16 @@ impl Accounts {
         })
     }
 
-    /// The user of a token; `None` if it is forged, has expired, is revoked, is older than its user's password, or names an unknown user.
+    /// The user of a token; `None` if it is forged, has expired, is revoked or logged out, is older than its user's password, or names an unknown user.
     ///
     /// # Errors
     /// The users cannot be read.
     pub fn check_token(&self, token: &str) -> Result<Option<Caller>, ReadError> {
         let Parts { reader, tokens, .. } = &*self.0;
         let caller = |Bearer { name, revision }| Some(Caller::User { name, revision });
-        let revision = reader.auth_status().revision;
+        // The sum rises with every change of users and every logout, so either sends a cached token through the checks below.
+        let revision =
+            reader.auth_status().revision.wrapping_add(self.0.logouts_seen.load(Ordering::Acquire));
         if let Some(bearer) = tokens.recall(token, revision) {
             return Ok(caller(bearer));
         }
@@ -214,6 +251,11 @@ impl Accounts {
         let Some(secret) = reader.token_secret()? else { return Ok(None) };
         let Some(found) = tokens.verify(&secret.0, token) else { return Ok(None) };
         if reader.user(&found.0.name)?.is_none_or(|user| !user.accepts(found.0.revision)) {
+            return Ok(None);
+        }
+        if self.is_logged_out(token)? {
+            // Otherwise each refused use would renew it, until its logout is no longer listed.
+            tokens.forget(token);
             return Ok(None);
         }
         tokens.remember(token, &found, revision);

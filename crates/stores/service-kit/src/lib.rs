@@ -37,8 +37,8 @@ mod watch;
 pub mod work;
 
 pub use accounts::{
-    AccountError, Accounts, Granted, KeyspaceRights, PendingRecheck, USERS_LEASE, UnconfirmedUsers,
-    UsersCheck, denial,
+    AccountError, Accounts, CUT_OFF_MAX, Granted, KeyspaceRights, LoginsLapsed, PendingRecheck, USERS_LEASE,
+    UnconfirmedUsers, UsersCheck, denial,
 };
 pub use branches::Branches;
 pub use compactor::compact_system;

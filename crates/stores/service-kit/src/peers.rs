@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use api_types::health::Condition;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use rpc::{CallError, Codec, Declined, Method, Registration};
 use types::ColdSort;
 
-use crate::accounts::USERS_LEASE;
+use crate::accounts::{Accounts, USERS_LEASE};
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::store::Store;
@@ -60,18 +61,31 @@ impl Host {
     }
 
     /// Answers the other members' [`announce_users`](Host::announce_users), once `default` has caught up, and their
-    /// [`users_check`](Host::users_check).
+    /// [`users_check`](Host::users_check). It also starts watching for the loss of that keyspace's quorum.
     pub fn serve_user_announcements(&self, default: etcd_store::Handle) {
         self.keep_serving(self.users_check().serve());
         let accounts = self.users().accounts().clone();
+        self.spawn(serving::supervise(
+            "watching the users' quorum",
+            accounts.clone(),
+            Accounts::keep_looking,
+        ));
         self.serve_peers(&LEARN_USERS, move |()| {
             let (default, accounts) = (default.clone(), accounts.clone());
             async move {
                 default.read_barrier(USERS_LEASE).await.map_err(Declined::from)?;
+                accounts.learn_logouts().map_err(|_| Declined::new("it cannot read the logouts"))?;
                 accounts.recheck_waits().await;
                 Ok(())
             }
         });
+    }
+
+    /// Prepares a condition for another member. One of an earlier release would show its restricted names to every user.
+    pub fn redact_for_peer(&self, condition: &mut Condition) {
+        if !self.has(node::Feature::RestrictedConditions) && self.users().is_enabled() {
+            condition.redact(|_| false);
+        }
     }
 
     /// Holds a registration until this member stops.

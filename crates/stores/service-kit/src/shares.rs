@@ -304,7 +304,13 @@ impl Collector for SystemShares {
             let owner = largest.map(|((_, owner), _)| owner.clone());
             if let Some(cause) = usage.refusal(index, owner, system.quota_bytes()) {
                 let advice = "delete some, shorten their retention, or run althing keyspace update system --quota SIZE";
-                report.add(Condition::critical("system_share_full", cause, advice).in_keyspace(SYSTEM));
+                // The cause may name a user or a route.
+                let unnamed = format!("the share of keyspace system for {} is full", SHARES[index].name);
+                report.add(
+                    Condition::critical("system_share_full", cause, advice)
+                        .in_keyspace(SYSTEM)
+                        .for_root(unnamed),
+                );
             }
         }
     }

@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_types::health::{Condition, Restriction};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use etcd_machine::{AuthError, Caller, KvError, Need, Policy, Scope, Verb};
@@ -15,7 +16,7 @@ use serving::Peer;
 use serving::access_log::{AccessLog, Client};
 use serving::login::{Bearer, PasswordError, Passwords, Tokens};
 
-use crate::accounts::{AccountError, Accounts, Granted, KeyspaceRights, denial};
+use crate::accounts::{AccountError, Accounts, Granted, KeyspaceRights, LoginsLapsed, denial};
 use crate::error::{ApiError, StoreError};
 use crate::store::Store;
 pub(crate) use audit::{Admitted, RequestAudit};
@@ -85,6 +86,8 @@ pub struct Identity {
     pub(crate) accounts: Accounts,
     /// Set by the route table.
     pub(crate) audit: Option<Arc<RequestAudit>>,
+    /// Whether the request is answered after this member's logins have lapsed. Set by the route table.
+    pub(crate) outlasts_cut_off: bool,
 }
 
 impl Users {
@@ -251,7 +254,8 @@ impl Users {
 
     /// What is needed to check the rights of `caller`.
     pub fn identity(&self, caller: Caller) -> Identity {
-        Identity { users: self.store.by(&caller), accounts: self.accounts.clone(), caller, audit: None }
+        let (users, accounts) = (self.store.by(&caller), self.accounts.clone());
+        Identity { users, accounts, caller, audit: None, outlasts_cut_off: false }
     }
 
     /// Waits for changes of users that were acknowledged by other members.
@@ -286,6 +290,21 @@ impl Identity {
         if let Some(audit) = &self.audit {
             audit.administered(what);
         }
+    }
+
+    pub(crate) fn check_contact(&self) -> Result<(), LoginsLapsed> {
+        if self.outlasts_cut_off { Ok(()) } else { self.accounts.check_contact() }
+    }
+
+    /// Removes from a condition the names that the caller may not read. It removes all of them while the users cannot be read.
+    pub fn redact(&self, condition: &mut Condition) {
+        condition.redact(|Restriction { scope, name, .. }| match (self.policy(), scope) {
+            (Ok(None), _) => true,
+            (Ok(Some(policy)), Some(scope)) => {
+                scope.parse().is_ok_and(|scope| policy.allows(&scope, Verb::Read, name.as_bytes(), b""))
+            }
+            (Ok(Some(_)), None) | (Err(_), _) => false,
+        });
     }
 
     /// Refuses a user whose roles lack one of these rights. `Need::Read` and `Need::Write` mean keys of `default`.

@@ -69,3 +69,6 @@ pub mod v3electionpb {
 pub mod health {
     include!("generated/grpc.health.v1.rs");
 }
+
+/// The gRPC metadata that has `RoleGet` list only the permissions without a scope, and not also those of its keyspace.
+pub const UNSCOPED_METADATA: &str = "althing-unscoped";

@@ -27,15 +27,19 @@ pub(crate) use history::{Range, Series};
 struct Question<R> {
     method: Method<(), R>,
     answer: fn(&dyn Source) -> R,
+    /// Removes from an answer what another member must not get.
+    for_peer: fn(&Host, &mut R),
 }
 
 const FIGURES: Question<Figures> = Question {
     method: Method::new("dashboard.figures", Codec::EMPTY, Codec::JSON),
     answer: |source| source.figures(),
+    for_peer: |host, figures| figures.conditions.iter_mut().for_each(|it| host.redact_for_peer(it)),
 };
 const GATEWAY: Question<Option<GatewayFigures>> = Question {
     method: Method::new("dashboard.gateway", Codec::EMPTY, Codec::JSON),
     answer: |source| source.routes().map(GatewayFigures::of),
+    for_peer: |_, _| {},
 };
 
 /// Takes the name of a range.
@@ -151,9 +155,12 @@ impl Cluster {
         cluster
     }
 
-    /// Any user may see it, as with etcd's `Status` and `MemberList`.
-    pub(crate) async fn overview(self: &Arc<Self>) -> Overview {
+    /// Any user may see it, as with etcd's `Status` and `MemberList`. Its conditions name only what `reader` may read.
+    pub(crate) async fn overview(self: &Arc<Self>, reader: &Identity) -> Overview {
         let mut answers = self.ask_all(&FIGURES).await;
+        for figures in answers.iter_mut().filter_map(|(_, answer)| answer.as_mut().ok()) {
+            figures.conditions.iter_mut().for_each(|condition| reader.redact(condition));
+        }
         let (catalog, mut members) = (self.keyspaces.catalog(), Vec::new());
         for member in self.host.members() {
             let position = answers.iter().position(|(id, _)| *id == member.id.0);
@@ -248,8 +255,15 @@ impl Cluster {
     }
 
     fn serve<R: Send + 'static>(self: &Arc<Self>, question: &Question<R>) {
-        let (serving, answer) = (self.clone(), question.answer);
-        self.host.serve_peers(&question.method, move |()| serving.clone().read(answer));
+        let (serving, answer, for_peer) = (self.clone(), question.answer, question.for_peer);
+        self.host.serve_peers(&question.method, move |()| {
+            let cluster = serving.clone();
+            async move {
+                let mut answer = cluster.clone().read(answer).await?;
+                for_peer(&cluster.host, &mut answer);
+                Ok(answer)
+            }
+        });
     }
 
     /// Every member's id and answer, this one's included.

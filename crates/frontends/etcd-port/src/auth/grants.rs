@@ -60,7 +60,7 @@ pub(crate) async fn list_grants(
 }
 
 /// Refuses a grant that would not do what it says.
-async fn check(context: &ServerContext, role: &str, grant: &Grant) -> Result<(), Status> {
+pub(super) async fn check(context: &ServerContext, role: &str, grant: &Grant) -> Result<(), Status> {
     grant.validate().map_err(invalid)?;
     let needs_user = matches!(grant.scope, Scope::Routes | Scope::Hosts | Scope::Resources | Scope::Sagas);
     let refusal = match grant.scope.keyspace() {

@@ -1,8 +1,10 @@
 //! The Auth service.
 
+mod permissions;
+
 use std::net::{IpAddr, Ipv4Addr};
 
-use etcd_machine::{AuthChange, Permission, PermissionKind, ROOT, Secret};
+use etcd_machine::{AuthChange, Permission, PermissionKind, Secret};
 use etcd_proto::{authpb, etcdserverpb as pb};
 use futures_util::future::BoxFuture;
 use service_kit::AccountError;
@@ -15,6 +17,14 @@ use crate::call::Call;
 use crate::context::ServerContext;
 use crate::errors;
 use authpb::permission::Type;
+pub(crate) use permissions::{Addressed, role_get, role_grant_permission, role_revoke_permission};
+
+/// Refuses a change of users or members that the audit log might not record.
+pub(crate) fn admit_administration(context: &ServerContext) -> Result<(), Status> {
+    // Not `Unavailable`, after which a client cannot tell whether its change was made.
+    let admitted = context.accounts.access_log().admit_administration();
+    admitted.map_err(|blocked| Status::failed_precondition(format!("etcdserver: {blocked}")))
+}
 
 /// Changes users or roles, and writes down who did.
 pub(super) fn change<'a>(
@@ -23,6 +33,7 @@ pub(super) fn change<'a>(
     change: AuthChange,
 ) -> BoxFuture<'a, Result<Option<pb::ResponseHeader>, Status>> {
     Box::pin(async move {
+        admit_administration(context)?;
         let audit = Administration::begin(context, call, format!("{change:?}"));
         let changed = audit.end(context.propose(call, etcd_machine::Command::Auth(change)).await);
         if let (Ok(_), Some(keyspaces)) = (&changed, &context.config.keyspaces) {
@@ -69,15 +80,6 @@ changes! {
     }
     role_delete(request: AuthRoleDeleteRequest) -> AuthRoleDeleteResponse {
         AuthChange::RoleDelete { name: request.role }
-    }
-    role_grant_permission(request: AuthRoleGrantPermissionRequest) -> AuthRoleGrantPermissionResponse {
-        AuthChange::RoleGrantPermission {
-            role: request.name,
-            permission: permission(request.perm.ok_or(errors::PERMISSION_NOT_GIVEN)?),
-        }
-    }
-    role_revoke_permission(request: AuthRoleRevokePermissionRequest) -> AuthRoleRevokePermissionResponse {
-        AuthChange::RoleRevokePermission { role: request.role, key: request.key, range_end: request.range_end }
     }
 }
 
@@ -171,22 +173,6 @@ pub(crate) async fn user_list(
     let users = context.reader_by(&call.caller).users().map_err(errors::of_read)?;
     let users = users.into_iter().map(|(name, _)| name).collect();
     Ok(pb::AuthUserListResponse { header: Some(context.header_now()), users })
-}
-
-pub(crate) async fn role_get(
-    context: &ServerContext,
-    call: Call,
-    request: pb::AuthRoleGetRequest,
-) -> Result<pb::AuthRoleGetResponse, Status> {
-    context.barrier(&call).await?;
-    let role = context.reader_by(&call.caller).role(&request.role).map_err(errors::of_read)?;
-    let mut perm: Vec<_> = role.ok_or(errors::ROLE_NOT_FOUND)?.into_iter().map(permission_message).collect();
-    if request.role == ROOT {
-        let every =
-            authpb::Permission { perm_type: Type::Readwrite.into(), key: "".into(), range_end: "\0".into() };
-        perm = vec![every];
-    }
-    Ok(pb::AuthRoleGetResponse { header: Some(context.header_now()), perm })
 }
 
 pub(crate) async fn role_list(

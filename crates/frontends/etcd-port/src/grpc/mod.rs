@@ -130,6 +130,7 @@ async fn admit(
         }
         Err(status) => return Err(status),
     };
+    crate::cut_off::check(context, method, &caller)?;
     rpc.sender.caller = caller.clone();
     Ok(Call {
         deadline: deadline(&metadata),

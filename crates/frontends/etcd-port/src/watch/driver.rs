@@ -66,7 +66,9 @@ impl Driver {
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         ticks.reset();
         let interrupted = context.interrupted(context.freshness(requires_leader));
-        tokio::pin!(interrupted);
+        let caller = self.call.caller.clone();
+        let lapsed = crate::cut_off::lapsed(&context, Method::Watch, &caller);
+        tokio::pin!(interrupted, lapsed);
         let mut asking = true;
         while !self.queue.is_abandoned() {
             if let Err(status) = self.renew_rights() {
@@ -77,6 +79,7 @@ impl Driver {
             tokio::select! {
                 biased;
                 status = &mut interrupted => return self.queue.end(Err(status)),
+                status = &mut lapsed => return self.queue.end(Err(status)),
                 request = requests.message(), if asking && room => match request {
                     Ok(Some(request)) => self.handle(request).await,
                     Ok(None) => asking = false,

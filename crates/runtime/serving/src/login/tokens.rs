@@ -106,6 +106,16 @@ impl Tokens {
         self.seen.insert(token.into(), Arc::new(seen));
     }
 
+    /// Drops a token from the cache. It is then accepted only while it is as young as a new one.
+    pub fn forget(&self, token: &str) {
+        self.seen.remove(token);
+    }
+
+    /// How long a token lasts after its last use.
+    pub fn ttl(&self) -> Duration {
+        self.ttl
+    }
+
     /// Marks a remembered token as in use. `None` for any other, and for a JSON web token, whose expiry is fixed.
     pub fn begin_use(&self, token: &str) -> Option<TokenInUse> {
         let seen = self.seen.get(token).filter(|seen| self.jwt.is_none() && self.touch(seen))?;

@@ -2,7 +2,8 @@
 //!
 //! A member uses its copy for [`USERS_LEASE`] after a quorum confirmed it. A change of users is acknowledged when every member has
 //! applied it, or after that time. So no member that reaches a quorum acts on a right whose revocation was acknowledged. One that
-//! reaches none goes on with its copy, since its other keyspaces may have a quorum of their own. It then asks that quorum (`peer_check`).
+//! reaches none goes on with its copy, since its other keyspaces may have a quorum of their own. It then asks that quorum (`peer_check`),
+//! and after a while it stops admitting callers (`contact`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
