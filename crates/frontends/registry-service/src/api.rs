@@ -10,7 +10,7 @@ use service_kit::{ApiError, Feature, Store, json};
 use serving::routes::{Methods, Pending, Route};
 
 use crate::backend::{self, Backend};
-use crate::consul::{self, Call, Reply, call_route};
+use crate::consul::{self, Call, InstanceId, Reply, call_route};
 use crate::handle::Registry;
 use crate::names::Names;
 use crate::renderings::{Render, json_line};
@@ -62,7 +62,8 @@ async fn instances(call: &Call<'_>) -> Reply {
 
 async fn register(call: &Call<'_>) -> Reply {
     call.ensure_own_node().await?;
-    let (id, replaced) = consul::register_service(call, true).await?;
+    let id = if call.param("derive-id").is_some() { InstanceId::Derived } else { InstanceId::AsDefined };
+    let (id, replaced) = consul::register_service(call, true, id).await?;
     let mut answer = json!({ "node": call.registry.node_name(), "id": id });
     if let Some(address) = replaced {
         answer["replaced"] = address.into();

@@ -33,6 +33,11 @@ pub(crate) fn register_instance() -> Operation {
         "registerInstance",
         "Register an instance, replacing the one with the same id and its checks",
     )
+    .query(
+        "derive-id",
+        Schema::STRING,
+        "If present, an instance on the members' shared node gets the id NAME-ADDRESS-PORT in place of the definition's.",
+    )
     .body(REGISTRY_DEFINITION)
     .response(200, "Where it was registered.", REGISTRY_KEY)
 }

@@ -12,6 +12,8 @@ use crate::failure::{Failure, Outcome};
 pub(super) async fn run(client: &Client, id: &str, drains: bool) -> Outcome {
     let listing: Value = client.api_get(super::PATH).await?;
     let instances = listing["instances"].as_array().map_or(&[][..], Vec::as_slice);
+    let is_id = instances.iter().any(|instance| instance["id"] == id);
+    let id = if is_id { id } else { super::lookup::derived_id(&listing, id)?.unwrap_or(id) };
     let Some(instance) = instances.iter().find(|instance| instance["id"] == id) else {
         return Err(Failure::new(format_args!("there is no instance {id:?}")).next("althing service list"));
     };

@@ -1,11 +1,13 @@
 //! `althing service`: register, drain, deregister and list the instances of services.
 
 mod drain;
+mod lookup;
 
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
-use http::Method;
+use client::api::ApiFailure;
+use http::{Method, StatusCode};
 use report::escape;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -24,7 +26,7 @@ pub enum ServiceCommand {
     Register(Box<RegisterArgs>),
     /// Remove an instance and its checks
     Deregister {
-        /// The instance's id, as `althing service list` shows it
+        /// The instance's id, as `althing service list` shows it; or the service's name, if one instance was registered without an id
         id: String,
         /// Its node. A running agent restores what is removed elsewhere, so make that agent the endpoint instead [default: the endpoint's]
         #[arg(long)]
@@ -32,7 +34,7 @@ pub enum ServiceCommand {
     },
     /// Give an instance no new clients, and let it keep the sticky sessions that it has
     Drain {
-        /// The instance's id. If an agent has registered it, make that agent the endpoint
+        /// The instance's id, or the service's name as for `deregister`. If an agent has registered it, make that agent the endpoint
         id: String,
         /// Give it new clients again
         #[arg(long)]
@@ -51,7 +53,7 @@ pub enum ServiceCommand {
 pub struct RegisterArgs {
     /// The service's name
     name: String,
-    /// The instance's id, which must differ for each instance [default: the service's name]
+    /// The instance's id, which must differ for each instance [default: NAME-ADDRESS-PORT; at an agent, the service's name]
     #[arg(long)]
     id: Option<String>,
     /// Its IP address or host name [default: the address that this command connects from]
@@ -119,7 +121,9 @@ struct Instance {
 pub async fn run(client: &Client, command: &ServiceCommand) -> Outcome {
     match command {
         ServiceCommand::Register(args) => {
-            let answer: Value = client.api_send(Method::POST, PATH, &args.definition()).await?;
+            // Only the endpoint knows whether it is one machine's node, and which address this command connects from.
+            let path = if args.id.is_none() { format!("{PATH}?derive-id") } else { PATH.to_owned() };
+            let answer: Value = client.api_send(Method::POST, &path, &args.definition()).await?;
             if let Some(address) = answer["replaced"].as_str() {
                 output::warning(format_args!(
                     "this replaces the instance at {}, which had the same id; to keep both, give each its own --id",
@@ -128,10 +132,7 @@ pub async fn run(client: &Client, command: &ServiceCommand) -> Outcome {
             }
             confirm(client, "registered", &answer)
         }
-        ServiceCommand::Deregister { id, node } => {
-            let path = with_query(&[("id", Some(id)), ("node", node.as_ref())]);
-            confirm(client, "deregistered", &client.api_send(Method::DELETE, &path, &()).await?)
-        }
+        ServiceCommand::Deregister { id, node } => deregister(client, id, node.as_ref()).await,
         ServiceCommand::Drain { id, undo } => drain::run(client, id, !undo).await,
         ServiceCommand::List { name } => list(client, name.as_ref()).await,
     }
@@ -163,6 +164,20 @@ impl RegisterArgs {
             },
         })
     }
+}
+
+async fn deregister(client: &Client, id: &String, node: Option<&String>) -> Outcome {
+    let delete = async |id: &String| {
+        client.api_send(Method::DELETE, &with_query(&[("id", Some(id)), ("node", node)]), &()).await
+    };
+    let answer: Value = match delete(id).await {
+        Err(unknown @ ApiFailure::Refused { status: StatusCode::NOT_FOUND, .. }) => {
+            let listing: Value = client.api_get(&with_query(&[("service", Some(id))])).await?;
+            delete(&lookup::derived_id(&listing, id)?.ok_or(unknown)?.to_owned()).await?
+        }
+        answer => answer?,
+    };
+    confirm(client, "deregistered", &answer)
 }
 
 async fn list(client: &Client, service: Option<&String>) -> Outcome {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use registry_catalog::{
-    Check, CheckKind, Instance, Key, NODE_MAINTENANCE, NodeKind, SERVICE_MAINTENANCE, Status,
+    Catalog, Check, CheckKind, Instance, Key, NODE_MAINTENANCE, NodeKind, SERVICE_MAINTENANCE, Status,
 };
 use service_kit::{ApiError, OutboundError};
 
@@ -20,24 +20,39 @@ use crate::{heartbeats, monitor};
 const WRITE_WAIT_MAX: Duration = Duration::from_millis(500);
 
 pub(super) async fn register(call: &Call<'_>) -> Reply {
-    register_service(call, call.flag("replace-existing-checks")?.unwrap_or(false)).await?;
+    let replaces_checks = call.flag("replace-existing-checks")?.unwrap_or(false);
+    register_service(call, replaces_checks, InstanceId::AsDefined).await?;
     Ok(empty())
+}
+
+/// Where a registration takes its instance's id from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum InstanceId {
+    /// The definition's `ID`, or else the service's name, as in Consul.
+    AsDefined,
+    /// On the members' node, which all machines share, the service's name with the address and the port.
+    Derived,
 }
 
 /// Registers the service definition in the body. Returns the instance's id, and the address that this id had before if that was another.
 pub(crate) async fn register_service(
     call: &Call<'_>,
     replaces_checks: bool,
+    id: InstanceId,
 ) -> Result<(String, Option<String>), ApiError> {
     let mut fields = Fields::parse(&call.body)?;
     let mut instance = definitions::agent_instance(&mut fields, call.registry.node_name())?;
-    let checks = definitions::instance_checks(&mut fields, &instance, Scripts::Remote)?;
-    let checks: Vec<Check> = checks.into_iter().map(|(check, _)| check).collect();
-    fields.finish()?;
     // The members' node is no machine, so its address would lead nowhere.
     if call.registry.own.is_none() && instance.address.is_empty() {
         instance.source_address = call.source().map(|address| address.to_string()).unwrap_or_default();
     }
+    // The ids of checks contain the instance's id, so that is settled first.
+    if call.registry.own.is_none() && id == InstanceId::Derived {
+        instance.id = derived_id(&call.own_state().await?.catalog, &instance);
+    }
+    let checks = definitions::instance_checks(&mut fields, &instance, Scripts::Remote)?;
+    let checks: Vec<Check> = checks.into_iter().map(|(check, _)| check).collect();
+    fields.finish()?;
     call.rights.write_service(&instance.service)?;
     for check in &checks {
         check_outbound(call, check).await?;
@@ -53,10 +68,24 @@ pub(crate) async fn register_service(
     Ok((instance.id, replaced))
 }
 
-/// An instance without any address is on its node's machine.
+/// An instance that is already at this address under the service's name keeps that id, or it would be listed twice.
+fn derived_id(catalog: &Catalog, instance: &Instance) -> String {
+    let Instance { node, service, port, .. } = instance;
+    let named = catalog.instance(&Key::new(node, service));
+    if named.is_some_and(|named| named.service == *service && address_of(named) == address_of(instance)) {
+        return service.clone();
+    }
+    format!("{service}-{}-{port}", host_of(instance))
+}
+
 fn address_of(instance: &Instance) -> String {
+    format!("{}:{}", host_of(instance), instance.port)
+}
+
+/// An instance without any address is on its node's machine.
+fn host_of(instance: &Instance) -> &str {
     let host = [&instance.address, &instance.source_address].into_iter().find(|host| !host.is_empty());
-    format!("{}:{}", host.unwrap_or(&instance.node), instance.port)
+    host.unwrap_or(&instance.node)
 }
 
 pub(super) async fn deregister(call: &Call<'_>, id: &str) -> Reply {

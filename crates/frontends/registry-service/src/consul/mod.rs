@@ -18,7 +18,7 @@ mod router;
 mod sessions;
 mod txn;
 
-pub(crate) use agent::register_service;
+pub(crate) use agent::{InstanceId, register_service};
 pub(crate) use call::{Call, Reply, call_route};
 pub use files::Definitions;
 pub(crate) use router::routes;
