@@ -1,8 +1,8 @@
 //! The end of `import --follow`: opens the keyspace, and proves that it has every write that the source acknowledged.
 //!
 //! ```text
-//!   fenced     compare ──▶ catch up ──▶ pause ──▶ mark ──▶ drain ──▶ open ──▶ fence ──▶ unpause ──▶ check
-//!   unfenced   mark ──▶ compare ──▶ wait ──▶ drain ──▶ check ──▶ open ──▶ check
+//!   with a pause   compare ──▶ catch up ──▶ pause ──▶ mark ──▶ drain ──▶ open ──▶ fence ──▶ unpause ──▶ check
+//!   without        mark ──▶ compare ──▶ wait ──▶ drain ──▶ check ──▶ open ──▶ fence, if the source allows it ──▶ check
 //! ```
 //!
 //! A *mark* notes the end of each stream, and a *check* fails if a client has written beyond it. The last check does not rely on the
@@ -18,6 +18,7 @@ use report::output;
 
 use super::connection::Connection;
 use super::feed::{self, Feed, Stop};
+use super::fence::Fencing;
 use super::info::Status;
 use super::primary::{Primary, check_slots_stayed};
 use super::replica::Replica;
@@ -39,6 +40,7 @@ pub(super) struct CutOver {
     feeds: Vec<Feed>,
     /// For commands, to each primary.
     connections: Vec<Connection>,
+    fencing: Fencing,
     writers: Writers,
 }
 
@@ -56,11 +58,12 @@ impl CutOver {
         target: &Target,
         primaries: Vec<Primary>,
         feeds: &mut Vec<Feed>,
-        may_fence: bool,
+        fencing: Fencing,
         clock_offset_ms: i64,
     ) -> Result<CutOver, Stop> {
+        let may_pause = matches!(fencing, Fencing::WithPause);
         let mut replicas = Vec::new();
-        if !may_fence {
+        if !may_pause {
             let mut ends = Vec::new();
             for primary in &primaries {
                 let replica = Replica::find(&primary.server).await?;
@@ -76,14 +79,14 @@ impl CutOver {
         if target.contents.time_ms.is_some() {
             verify::compare(target, &primaries, feeds, clock_offset_ms).await?;
         }
-        if !may_fence {
+        if !may_pause {
             tokio::time::sleep(QUIET_PERIOD.saturating_sub(since.elapsed())).await;
         }
         let connections = try_join_all(primaries.iter().map(|primary| primary.server.connect())).await?;
         let writers = Writers::Stopped { since };
         let mut cut_over =
-            CutOver { primaries, replicas, feeds: std::mem::take(feeds), connections, writers };
-        let quieted = match may_fence {
+            CutOver { primaries, replicas, feeds: std::mem::take(feeds), connections, fencing, writers };
+        let quieted = match may_pause {
             true => cut_over.pause_writers(target).await,
             false => cut_over.confirm_writers_stopped(target).await,
         };
@@ -103,8 +106,8 @@ impl CutOver {
                 Err(error) => format!("the keyspace is open, but may lack writes of the source: {error}"),
             },
         };
-        if let Writers::Paused { .. } = self.writers {
-            self.release_source().await;
+        for Primary { server, .. } in &self.primaries {
+            self.fencing.release(server).await;
         }
         Err(Failure::new(failure).next(START_AGAIN_HINT))
     }
@@ -115,7 +118,7 @@ impl CutOver {
             return Err(Failure::new(format_args!(
                 "clients still write to the source, so the copy stays read-only: {writes}"
             ))
-            .next("stop them or add --fence-source, and run the import again; it resumes")
+            .next("stop them, and run the import again; it resumes")
             .into());
         }
         self.check_copy(target).await
@@ -176,24 +179,16 @@ impl CutOver {
         Ok(feed::check_room(target).await?)
     }
 
-    /// Fences a paused source, makes the last check, and says how the source is left.
+    /// Fences the source, makes the last check, and says how the source is left.
     async fn leave_source(&mut self) -> io::Result<()> {
+        let fence = self.fencing.raise(self.connections.iter_mut().collect()).await?;
         let state = match self.writers {
             Writers::Stopped { since } => {
-                format!(
-                    "no client wrote to the source for {} ms; it is not fenced",
-                    since.elapsed().as_millis()
-                )
+                format!("no client wrote to the source for {} ms; {fence}", since.elapsed().as_millis())
             }
             Writers::Paused { since } => {
-                let raised = join_all(self.connections.iter_mut().map(fence::raise)).await;
-                let lifts: Vec<_> = raised.into_iter().collect::<io::Result<_>>()?;
                 self.unpause().await;
-                let paused_ms = since.elapsed().as_millis();
-                format!(
-                    "writers paused for {paused_ms} ms; the source now refuses writes (undo: {})",
-                    lifts[0]
-                )
+                format!("writers paused for {} ms; {fence}", since.elapsed().as_millis())
             }
         };
         let warnings = self.end_waits().await;
@@ -209,27 +204,12 @@ impl CutOver {
 
     /// Unblocks the clients of a fenced source. Returns a warning for each primary at which clients may go on waiting.
     async fn end_waits(&mut self) -> Vec<String> {
-        let is_fenced = matches!(self.writers, Writers::Paused { .. });
+        let is_fenced = self.fencing.allows_fence();
         let mut warnings = Vec::new();
         for (connection, Primary { server, .. }) in self.connections.iter_mut().zip(&self.primaries) {
             warnings.extend(listeners::end_waits(connection, &server.0, is_fenced).await);
         }
         warnings
-    }
-
-    /// Uses new connections, since the failure may have broken the others.
-    async fn release_source(&self) {
-        for Primary { server, .. } in &self.primaries {
-            let released = async {
-                let mut connection = server.connect().await?;
-                let lifted = fence::lift(&mut connection).await;
-                fence::unpause(&mut connection).await;
-                lifted
-            };
-            if let Err(error) = released.await {
-                output::warning(format_args!("cannot reset min-replicas-to-write at {}: {error}", server.0));
-            }
-        }
     }
 
     async fn unpause(&mut self) {

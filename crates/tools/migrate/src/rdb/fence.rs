@@ -7,8 +7,14 @@
 use std::io;
 use std::time::Duration;
 
-use super::connection::{Connection, denied};
+use futures_util::future::join_all;
+use redis_store::Reply;
+use report::output;
+
+use super::connection::{Connection, accepted, allowed, denied};
 use super::listeners::is_blocked;
+use super::primary::Primary;
+use super::source::Server;
 use super::writers::field;
 
 /// Sentinel gets no answers during a pause, so this stays below the 5 s after which many are set to fail over.
@@ -22,8 +28,67 @@ pub(super) const MAX_LAG: &str = "min-replicas-max-lag";
 /// In earlier versions, scripts ignore `min-replicas-to-write`.
 const VERSION_MIN: [u64; 3] = [6, 2, 7];
 
-/// Tries the commands of a pause and a fence, with arguments that change nothing.
-pub(super) async fn rehearse(connection: &mut Connection) -> io::Result<()> {
+/// What all primaries of a source allow at a cut-over. Each text says why they allow no more.
+pub(super) enum Fencing {
+    /// A pause and a fence, so clients may write until the end.
+    WithPause,
+    /// A fence, once the writers have stopped.
+    WithoutPause(String),
+    /// No fence.
+    Refused(String),
+}
+
+impl Fencing {
+    /// Tries the commands of a fence and a pause, with arguments that change nothing.
+    pub(super) async fn find(primaries: &[Primary]) -> io::Result<Fencing> {
+        let mut found = Fencing::WithPause;
+        for Primary { server, .. } in primaries {
+            let mut connection = server.connect().await?;
+            if let Err(why) = allowed(rehearse(&mut connection).await)? {
+                return Ok(Fencing::Refused(why));
+            }
+            let pause = connection.probe(&[b"CLIENT", b"PAUSE", b"probe", b"WRITE"], "integer").await;
+            if let Err(why) = allowed(pause)? {
+                found = Fencing::WithoutPause(why);
+            }
+        }
+        Ok(found)
+    }
+
+    pub(super) fn allows_fence(&self) -> bool {
+        !matches!(self, Fencing::Refused(_))
+    }
+
+    /// Raises the fence at each primary, if that is allowed. Returns the words for how the source is left.
+    pub(super) async fn raise(&self, connections: Vec<&mut Connection>) -> io::Result<String> {
+        if let Fencing::Refused(why) = self {
+            return Ok(format!("it is not fenced, because {why}"));
+        }
+        // Every attempt runs to its end, so that no fence is raised after a failure has lifted the others.
+        let raised = join_all(connections.into_iter().map(raise)).await;
+        let lifts: Vec<_> = raised.into_iter().collect::<io::Result<_>>()?;
+        Ok(format!("the source now refuses writes (undo: {})", lifts[0]))
+    }
+
+    /// Lets a primary take writes again after a cut-over that has failed. It connects anew, since the failure may have broken the
+    /// other connections.
+    pub(super) async fn release(&self, server: &Server) {
+        if !self.allows_fence() {
+            return;
+        }
+        let released = async {
+            let mut connection = server.connect().await?;
+            let lifted = lift(&mut connection).await;
+            unpause(&mut connection).await;
+            lifted
+        };
+        if let Err(error) = released.await {
+            output::warning(format_args!("cannot reset min-replicas-to-write at {}: {error}", server.0));
+        }
+    }
+}
+
+async fn rehearse(connection: &mut Connection) -> io::Result<()> {
     let info = connection.info().await?;
     if info.is_replica() {
         return Err(denied("it is a replica, and its primary would go on taking writes"));
@@ -34,8 +99,11 @@ pub(super) async fn rehearse(connection: &mut Connection) -> io::Result<()> {
     if connection.setting(MAX_LAG).await? == 0 {
         return Err(denied("its min-replicas-max-lag is 0, which turns min-replicas-to-write off"));
     }
-    connection.probe(&[b"CONFIG", b"SET", MIN_REPLICAS.as_bytes(), b"probe"], "integer").await?;
-    connection.probe(&[b"CLIENT", b"PAUSE", b"probe", b"WRITE"], "integer").await
+    match connection.ask(&[b"CONFIG", b"SET", MIN_REPLICAS.as_bytes(), b"probe"]).await? {
+        Reply::Error(error) if error.contains("integer") => Ok(()),
+        // A server that only imitates Redis may accept any setting, and ignore it.
+        reply => accepted(reply, b"CONFIG").and(Err(denied(format!("it ignores {MIN_REPLICAS}")))),
+    }
 }
 
 /// Delays writes, expiry and eviction. Reads go on.

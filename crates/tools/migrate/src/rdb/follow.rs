@@ -14,15 +14,16 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use types::Wire;
 
-use super::connection::{NeedsSnapshot, allowed, has_cause};
+use super::connection::{NeedsSnapshot, has_cause};
 use super::cut_over::CutOver;
 use super::feed::{Feed, Room, Stop};
+use super::fence::Fencing;
 use super::primary::{Primary, clock_offset_ms, local_ms, primaries};
 use super::progress::Progress;
 use super::scan::{self, Scanner};
 use super::source::{LoginRefused, Server, endpoint};
 use super::way_in::replication_refusal;
-use super::{Target, fence, snapshots};
+use super::{Target, snapshots};
 use crate::ImportOptions;
 
 pub(super) const LAG_INTERVAL: Duration = Duration::from_secs(2);
@@ -52,8 +53,6 @@ struct Follower<'a> {
     /// The server that was named, then the primaries that were last seen.
     seeds: Vec<Server>,
     is_draining: watch::Receiver<bool>,
-    /// Whether the user lets the cut-over pause and fence the source.
-    may_fence: bool,
     /// Whether the user gives up the copy that this run has found. A later loss at the source needs a new decision.
     may_erase: bool,
     /// The same decision, which lasts where a loss cannot be told from a reconnection.
@@ -91,7 +90,6 @@ pub async fn follow(client: &Client, url: &str, options: &ImportOptions) -> Outc
         replaces_copy: options.replaces_copy,
         seeds: vec![seed],
         is_draining,
-        may_fence: options.fences_source,
         has_followed: false,
         must_copy: false,
         clock_offset_ms,
@@ -198,27 +196,24 @@ impl<'a> Follower<'a> {
         self.check_clocks(&primaries)?;
         let method = match self.method {
             Some(method) => method,
-            None => self.choose_method(&primaries).await?,
+            None => Self::choose_method(&primaries).await?,
         };
         self.method = Some(method);
+        // Each attempt asks again, since a failover may have brought a primary that allows more or less.
+        let fencing = Fencing::find(&primaries).await?;
         match method {
-            Method::Replication => self.replicate(primaries).await.map(Ready::Replicated),
-            Method::Scan => self.scan(primaries).await.map(Ready::Scanned),
+            Method::Replication => self.replicate(primaries, fencing).await.map(Ready::Replicated),
+            Method::Scan => self.scan(primaries, fencing).await.map(Ready::Scanned),
         }
     }
 
-    async fn choose_method(&self, primaries: &[Primary]) -> Result<Method, Stop> {
+    async fn choose_method(primaries: &[Primary]) -> Result<Method, Stop> {
         let Some(why) = replication_refusal(primaries).await? else { return Ok(Method::Replication) };
-        if self.may_fence {
-            return Err(Failure::new(format_args!("cannot fence a source without replication: {why}"))
-                .next("omit --fence-source, and stop the writers yourself")
-                .into());
-        }
         scan::announce(&why);
         Ok(Method::Scan)
     }
 
-    async fn scan(&mut self, primaries: Vec<Primary>) -> Result<scan::CutOver<'a>, Stop> {
+    async fn scan(&mut self, primaries: Vec<Primary>, fencing: Fencing) -> Result<scan::CutOver<'a>, Stop> {
         let mut scanner = Scanner::open(self.target, primaries).await?;
         scanner.subscribe().await?;
         if !self.has_followed {
@@ -227,21 +222,18 @@ impl<'a> Follower<'a> {
         scanner.take_over(self.may_erase || (self.replaces_copy && !scanner.shows_ids())).await?;
         (self.has_followed, self.may_erase) = (true, false);
         scanner.copy().await?;
-        self.say_following();
+        say_following(Method::Scan, &fencing);
         scanner.follow(&self.is_draining).await?;
-        scan::CutOver::prepare(scanner).await
+        scan::CutOver::prepare(scanner, fencing).await
     }
 
-    async fn replicate(&mut self, mut primaries: Vec<Primary>) -> Result<CutOver, Stop> {
+    async fn replicate(&mut self, mut primaries: Vec<Primary>, fencing: Fencing) -> Result<CutOver, Stop> {
         for primary in &mut primaries {
             let status = primary.status().await?;
             if *self.is_draining.borrow() {
                 primary.check_not_replaced(&status).await?;
             }
             primary.replicas = status.replicas;
-            if self.may_fence {
-                rehearse_fence(&primary.server).await?;
-            }
         }
         let mut progress = Progress::read(self.target).await?.unwrap_or_default();
         if self.must_copy {
@@ -249,11 +241,10 @@ impl<'a> Follower<'a> {
         }
         let mut feeds = snapshots::attach(self.target, &primaries, &progress, self.may_erase).await?;
         (self.has_followed, self.must_copy, self.may_erase) = (true, false, false);
-        self.say_following();
+        say_following(Method::Replication, &fencing);
         let prepared = match self.follow_until_signal(&mut primaries, &mut feeds).await {
             Ok(()) => {
-                CutOver::prepare(self.target, primaries, &mut feeds, self.may_fence, self.clock_offset_ms)
-                    .await
+                CutOver::prepare(self.target, primaries, &mut feeds, fencing, self.clock_offset_ms).await
             }
             Err(stop) => Err(stop),
         };
@@ -261,13 +252,6 @@ impl<'a> Follower<'a> {
             try_join_all(feeds.into_iter().map(|feed| feed.close(self.target))).await?;
         }
         prepared
-    }
-
-    fn say_following(&self) {
-        match self.may_fence {
-            true => eprintln!("following; press Ctrl-C to cut over"),
-            false => eprintln!("following; stop the writers, then press Ctrl-C to finish"),
-        }
     }
 
     /// Applies the streams, and reports each change of the lag, and of whether the copy fits.
@@ -320,11 +304,17 @@ impl<'a> Follower<'a> {
     }
 }
 
-/// Fails before anything is copied, rather than at the cut-over.
-async fn rehearse_fence(server: &Server) -> Result<(), Stop> {
-    allowed(fence::rehearse(&mut server.connect().await?).await)?.map_err(|error| {
-        Failure::new(format_args!("cannot fence {}: {error}", server.0))
-            .next("name a primary and a user who may run CLIENT PAUSE and CONFIG; or omit --fence-source, and stop the writers yourself")
-            .into()
-    })
+/// Ctrl-C usually cancels a command, so this says what it does here, and how to leave a trial.
+fn say_following(method: Method, fencing: &Fencing) {
+    match (method, fencing) {
+        (Method::Replication, Fencing::WithPause) => eprintln!("following; press Ctrl-C to cut over"),
+        _ => eprintln!("following; stop the writers, then press Ctrl-C to finish"),
+    }
+    match fencing {
+        Fencing::Refused(why) => eprintln!("the source cannot be fenced: {why}"),
+        _ => eprintln!(
+            "after Ctrl-C the source refuses writes; to leave it as it is, run `kill {}` instead",
+            std::process::id()
+        ),
+    }
 }

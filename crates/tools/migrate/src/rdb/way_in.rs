@@ -5,16 +5,17 @@ use std::io;
 use futures_util::future::LocalBoxFuture;
 
 use super::connection::allowed;
+use super::fence::Fencing;
 use super::primary::{Primary, primaries};
+use super::scan;
 use super::source::Server;
-use super::{fence, scan};
 use crate::endpoint::Endpoint;
 
 /// The best import that all primaries of a source allow. Each text says why there is no better one.
 pub enum WayIn {
-    /// As a replica, with `--fence-source`.
+    /// As a replica, with a pause and a fence at the cut-over.
     Fenced,
-    /// As a replica.
+    /// As a replica, whose writers must stop for the cut-over.
     Unfenced(String),
     /// By `SCAN` and `DUMP`.
     Scan(String),
@@ -46,12 +47,10 @@ impl WayIn {
                 }
                 return Ok(WayIn::Scan(why));
             }
-            for primary in &primaries {
-                if let Err(why) = allowed(fence::rehearse(&mut primary.server.connect().await?).await)? {
-                    return Ok(WayIn::Unfenced(why));
-                }
-            }
-            Ok(WayIn::Fenced)
+            Ok(match Fencing::find(&primaries).await? {
+                Fencing::WithPause => WayIn::Fenced,
+                Fencing::WithoutPause(why) | Fencing::Refused(why) => WayIn::Unfenced(why),
+            })
         })
     }
 }

@@ -69,7 +69,8 @@ fn can_write(name: &str) -> bool {
     let words = Vec::from_iter(name.split('|').map(str::as_bytes));
     match table().identify(&words) {
         Ok(spec) => spec.has(flag::WRITE),
-        Err(_) => words.len() == 1,
+        // Before 7.0, Redis counts a command without its subcommand. The cut-over's own fence is a `CONFIG`.
+        Err(_) => words.len() == 1 && name != "config",
     }
 }
 
@@ -89,6 +90,7 @@ mod tests {
         for (what, now, expected) in [
             ("reads and a save", at(0, " get:calls=9 lpop:calls=1"), None),
             ("polls of an empty queue", at(5, " get:calls=1 lpop:calls=9"), None),
+            ("the fence", at(0, " get:calls=1 lpop:calls=1 config:calls=2 config|set:calls=1"), None),
             ("a job was taken", at(6, " get:calls=1 lpop:calls=2"), Some("LPOP")),
             ("an unknown command", at(6, " json.set:calls=1 lpop:calls=1"), Some("JSON.SET")),
             ("a reset", at(6, " get:calls=1"), Some("a reset of its statistics")),

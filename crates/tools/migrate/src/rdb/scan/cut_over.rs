@@ -1,10 +1,11 @@
 //! The end of following by a scan: proves that the copy equals a source to which no client writes, and opens the keyspace.
 //!
 //! ```text
-//!   read the counters ──▶ wait ──▶ check ──▶ compare and repair every key ──▶ count ──▶ check ──▶ open ──▶ check
+//!   read the counters ──▶ wait ──▶ check ──▶ compare and repair every key ──▶ count ──▶ check ──▶ open ──▶ fence ──▶ check
 //! ```
 //!
 //! A *check* fails if the counters show a write. Where the source has none, a second comparison must find nothing to repair.
+//! The *fence* is raised if the source allows it. A pause would not spare the writers their stop, since the comparison outlasts it.
 
 use std::io;
 
@@ -18,6 +19,7 @@ use super::pass::Mode;
 use crate::QUIET_PERIOD;
 use crate::rdb::cut_over::START_AGAIN_HINT;
 use crate::rdb::feed::{Stop, check_room, send};
+use crate::rdb::fence::Fencing;
 use crate::rdb::lineage::Lineage;
 use crate::rdb::primary::check_slots_stayed;
 use crate::rdb::{listeners, writers};
@@ -27,11 +29,15 @@ pub(in crate::rdb) struct CutOver<'a> {
     scanner: Scanner<'a>,
     /// Of each primary, from when its writers should have stopped.
     marks: Vec<Activity>,
+    fencing: Fencing,
 }
 
 impl<'a> CutOver<'a> {
     /// The copy stays read-only, so the import can go on after a failure.
-    pub(in crate::rdb) async fn prepare(mut scanner: Scanner<'a>) -> Result<CutOver<'a>, Stop> {
+    pub(in crate::rdb) async fn prepare(
+        mut scanner: Scanner<'a>,
+        fencing: Fencing,
+    ) -> Result<CutOver<'a>, Stop> {
         scanner.check_login().await?;
         let marks = scanner.activities().await?;
         tokio::time::sleep(QUIET_PERIOD).await;
@@ -61,7 +67,7 @@ impl<'a> CutOver<'a> {
                 "compared {read} keys, and copied {differing} changes that no notification had brought: none differs now"
             ),
         }
-        Ok(CutOver { scanner, marks })
+        Ok(CutOver { scanner, marks, fencing })
     }
 
     pub(in crate::rdb) async fn open(mut self) -> Result<(), Failure> {
@@ -72,17 +78,23 @@ impl<'a> CutOver<'a> {
                 Err(error) => format!("the keyspace is open, but may lack writes of the source: {error}"),
             },
         };
+        for reader in &self.scanner.readers {
+            self.fencing.release(&reader.primary.server).await;
+        }
         Err(Failure::new(failure).next(START_AGAIN_HINT))
     }
 
     async fn leave_source(&mut self) -> io::Result<()> {
         let quiet_ms = self.marks[0].read_at.elapsed().as_millis();
+        let connections = self.scanner.readers.iter_mut().map(|reader| &mut reader.connection);
+        let fence = self.fencing.raise(connections.collect()).await?;
         if let Some(writes) = self.scanner.writes_since(&self.marks).await? {
             return Err(io::Error::other(writes));
         }
-        eprintln!("the source showed no write for {quiet_ms} ms; it is not fenced");
+        eprintln!("the source showed no write for {quiet_ms} ms; {fence}");
+        let is_fenced = self.fencing.allows_fence();
         for reader in &mut self.scanner.readers {
-            listeners::end_waits(&mut reader.connection, &reader.primary.server.0, false)
+            listeners::end_waits(&mut reader.connection, &reader.primary.server.0, is_fenced)
                 .await
                 .iter()
                 .for_each(output::warning);
