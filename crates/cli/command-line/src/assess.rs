@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use client::Client;
 use report::failure::Outcome;
+use secret::SecretUrl;
 
 use crate::import::SourceLogin;
 
@@ -19,7 +20,7 @@ pub struct AssessArgs {
     /// redis://[[USER]:PASSWORD@]HOST[:PORT], the same with zookeeper://, consul:// or memcached://, or HOST:PORT of an etcd; for TLS, add
     /// an `s` to the scheme
     #[arg(value_name = "SOURCE")]
-    source: String,
+    source: SecretUrl,
     /// Also sample the source's traffic for this long; Redis does more work meanwhile
     #[arg(long, value_name = "DURATION", value_parser = crate::duration::seconds(1..=WATCH_SECONDS_MAX))]
     watch: Option<u64>,
@@ -36,7 +37,7 @@ pub struct CompareArgs {
     /// redis://[[USER]:PASSWORD@]HOST[:PORT], the same with zookeeper:// or consul://, or HOST:PORT of an etcd; for TLS, add an `s` to the
     /// scheme
     #[arg(value_name = "SOURCE")]
-    source: String,
+    source: SecretUrl,
     #[command(flatten)]
     login: SourceLogin,
 }
@@ -47,11 +48,11 @@ pub struct CompareArgs {
 /// As for [`assess::assess`], or a certificate cannot be read.
 pub async fn run(client: &Client, args: &AssessArgs) -> Outcome {
     let options = assess::Options {
-        credentials: args.login.credentials(&args.source)?.into(),
+        credentials: args.login.credentials(args.source.expose())?.into(),
         keyspace: client.keyspace().map(str::to_owned),
         watch: args.watch.map(Duration::from_secs),
     };
-    assess::assess(&args.source, &options, client.json).await
+    assess::assess(args.source.expose(), &options, client.json).await
 }
 
 /// Compares a running system with a keyspace.
@@ -59,5 +60,5 @@ pub async fn run(client: &Client, args: &AssessArgs) -> Outcome {
 /// # Errors
 /// As for [`assess::compare`], or a certificate cannot be read.
 pub async fn compare(client: &Client, args: &CompareArgs) -> Outcome {
-    assess::compare(client, &args.source, &args.login.credentials(&args.source)?.into()).await
+    assess::compare(client, args.source.expose(), &args.login.credentials(args.source.expose())?.into()).await
 }

@@ -6,6 +6,7 @@ use clap::{Args, Subcommand};
 use client::Client;
 use migrate::fallback::{self, Access, Login};
 use report::failure::{Failure, Outcome};
+use secret::{Secret, SecretUrl};
 
 use crate::import::SourceLogin;
 
@@ -19,9 +20,9 @@ pub enum FallbackCommand {
         /// Save the server's data in this new RDB file, and replace it even if it has writes that the keyspace lacks
         #[arg(long, value_name = "FILE")]
         save: Option<PathBuf>,
-        /// How the server logs in to the keyspace; `:` is no login [default: as in the URL]
+        /// How the server logs in to the keyspace; `:` is no login [default: the login for the server]
         #[arg(long, value_name = "[USER]:PASSWORD", env = "ALTHING_FOLLOWER_LOGIN", hide_env_values = true)]
-        follower_login: Option<String>,
+        follower_login: Option<Secret>,
     },
     /// Check that the fallback has confirmed every write
     #[command(
@@ -49,10 +50,10 @@ pub enum FallbackCommand {
 pub struct ServerArgs {
     /// redis://[[USER]:PASSWORD@]HOST[:PORT], or rediss:// for TLS
     #[arg(value_name = "URL")]
-    url: String,
+    url: SecretUrl,
     /// The login for the server's Sentinels, if they need one
     #[arg(long, value_name = "[USER]:PASSWORD", env = "ALTHING_SENTINEL_LOGIN", hide_env_values = true)]
-    sentinel_login: Option<String>,
+    sentinel_login: Option<Secret>,
     #[command(flatten)]
     login: SourceLogin,
 }
@@ -67,7 +68,7 @@ pub async fn run(client: &Client, command: &FallbackCommand) -> Outcome {
             fallback::set(
                 client,
                 &server.access()?,
-                follower_login.as_deref().map(parse_login),
+                follower_login.as_ref().map(parse_login),
                 save.as_deref(),
             )
             .await
@@ -82,14 +83,22 @@ pub async fn run(client: &Client, command: &FallbackCommand) -> Outcome {
 
 impl ServerArgs {
     fn access(&self) -> Result<Access, Failure> {
-        if !migrate::is_redis_url(&self.url) {
+        if !migrate::is_redis_url(self.url.expose()) {
             return Err(Failure::new("the URL must begin with redis:// or rediss://"));
         }
-        let sentinel_login = self.sentinel_login.as_deref().map(parse_login).unwrap_or_default();
-        Ok(Access { url: self.url.clone(), credentials: self.login.credentials(&self.url)?, sentinel_login })
+        let sentinel_login = self.sentinel_login.as_ref().map(parse_login).unwrap_or_default();
+        Ok(Access {
+            url: self.url.clone(),
+            credentials: self.login.credentials(self.url.expose())?,
+            sentinel_login,
+        })
     }
 }
 
-fn parse_login(text: &str) -> Login {
-    text.splitn(2, ':').filter(|part| !part.is_empty()).map(Vec::from).collect()
+fn parse_login(text: &Secret) -> Login {
+    text.expose()
+        .splitn(2, ':')
+        .filter(|part| !part.is_empty())
+        .map(|part| Secret::new(part.into()))
+        .collect()
 }

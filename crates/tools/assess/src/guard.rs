@@ -33,10 +33,22 @@ impl Guard {
 
     /// The flag for a keyspace's port that is guarded in the same way.
     pub(crate) fn listen_flag(self, keyspace: &str, port: u16) -> String {
-        let scheme = if self.uses_tls { "tls://" } else { "" };
+        self.listen_flag_with(keyspace, port, None)
+    }
+
+    /// The same for Redis, whose port serves only its own machine unless it demands a login or is told not to.
+    pub(crate) fn redis_listen_flag(self, keyspace: &str) -> String {
+        let is_open = !self.is_local && !self.requires_login && !self.requires_certificate;
+        self.listen_flag_with(keyspace, 6379, is_open.then_some("auth=none"))
+    }
+
+    fn listen_flag_with(self, keyspace: &str, port: u16, option: Option<&str>) -> String {
+        // Without a scheme, the port would inherit the client port's TLS, which the source's clients may not speak.
+        let scheme = if self.uses_tls { "tls://" } else { "tcp://" };
         let is_only_local = self.is_local && !self.requires_login && !self.requires_certificate;
         let host = if is_only_local { "127.0.0.1" } else { "0.0.0.0" };
         let options = [
+            option,
             self.requires_login.then_some("auth=required"),
             self.uses_tls.then_some("cert-file=CERT_FILE&key-file=KEY_FILE"),
             self.requires_certificate.then_some("trusted-ca-file=CA_FILE"),
@@ -115,10 +127,13 @@ mod tests {
     fn a_port_is_guarded_as_its_source_is() {
         let open = Guard::default();
         for (guard, expected) in [
-            (open, "k=0.0.0.0:1"),
-            (Guard { is_local: is_loopback("127.0.0.1 -::1"), ..open }, "k=127.0.0.1:1"),
-            (Guard { is_local: is_loopback("127.0.0.1 10.0.0.1") || is_loopback(""), ..open }, "k=0.0.0.0:1"),
-            (Guard { requires_login: true, ..open }, "'k=0.0.0.0:1?auth=required'"),
+            (open, "k=tcp://0.0.0.0:1"),
+            (Guard { is_local: is_loopback("127.0.0.1 -::1"), ..open }, "k=tcp://127.0.0.1:1"),
+            (
+                Guard { is_local: is_loopback("127.0.0.1 10.0.0.1") || is_loopback(""), ..open },
+                "k=tcp://0.0.0.0:1",
+            ),
+            (Guard { requires_login: true, ..open }, "'k=tcp://0.0.0.0:1?auth=required'"),
             (
                 Guard { uses_tls: true, requires_certificate: true, ..open },
                 "'k=tls://0.0.0.0:1?cert-file=CERT_FILE&key-file=KEY_FILE&trusted-ca-file=CA_FILE'",
@@ -126,5 +141,10 @@ mod tests {
         ] {
             assert_eq!(guard.listen_flag("k", 1), format!("--listen {expected}"));
         }
+        assert_eq!(open.redis_listen_flag("k"), "--listen 'k=tcp://0.0.0.0:6379?auth=none'");
+        assert_eq!(
+            Guard { is_local: true, ..open }.redis_listen_flag("k"),
+            "--listen k=tcp://127.0.0.1:6379"
+        );
     }
 }

@@ -46,7 +46,7 @@ use self::source::Source;
 /// How to assess.
 #[derive(Clone, Default)]
 pub struct Options {
-    /// The certificates for the source, and the user for an etcd.
+    /// The certificates for the source, and its login unless the URL has one.
     pub credentials: Arc<Credentials>,
     /// The keyspace in the suggested commands, if it is not the usual one.
     pub keyspace: Option<String>,
@@ -83,7 +83,7 @@ pub fn prepare<'a>(
     options: &'a Options,
 ) -> LocalBoxFuture<'a, Result<Option<Baseline>, Failure>> {
     Box::pin(async move {
-        // An import from Redis ignores credentials that do not apply, which `Source::parse` refuses.
+        // An import from Redis ignores certificates that do not apply, which `Source::parse` refuses.
         let source = match migrate::is_redis_url(source) {
             true => Ok(Source::Redis(migrate::redis_endpoint(source, &options.credentials)?)),
             false => Source::parse(source, &options.credentials),

@@ -28,10 +28,6 @@ impl Source {
     pub(crate) fn parse(text: &str, credentials: &Arc<Credentials>) -> Result<Source, Failure> {
         let scheme = text.split_once("://").map_or("", |(scheme, _)| scheme);
         let checked = |endpoint: Endpoint| {
-            if credentials.user.is_some() {
-                return Err(Failure::new("--source-user is only for etcd")
-                    .next(format_args!("{scheme}://[USER]:PASSWORD@HOST")));
-            }
             if credentials.tls.is_some() && !endpoint.is_secure() {
                 return Err(Failure::new("certificates are given, but the URL does not ask for TLS")
                     .next(format_args!("{scheme}s://HOST")));
@@ -50,7 +46,8 @@ impl Source {
                 Err(Failure::new("the source is a file or a directory, and not a running server").next(FORMS))
             }
             "" | "http" | "https" if text.contains('@') => {
-                Err(Failure::new("the address of an etcd takes no login").next("--source-user NAME:PASSWORD"))
+                Err(Failure::new("the address of an etcd takes no login")
+                    .next("set ALTHING_SOURCE_USER=NAME:PASSWORD, or use --source-user"))
             }
             _ => match client::authority(text) {
                 Ok(address) => Etcd::new(&address, credentials).map(Source::Etcd),

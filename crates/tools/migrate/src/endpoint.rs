@@ -13,6 +13,7 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use percent_encoding::percent_decode_str;
 use report::failure::Failure;
+use secret::Secret;
 use serving::Stream;
 use serving::http::Http1Client;
 use tls::Tls;
@@ -23,6 +24,9 @@ use tokio_rustls::TlsConnector;
 use types::with_sources;
 use url::Url;
 
+/// Nothing, a password, or a user and a password.
+pub type Login = Vec<Secret<Vec<u8>>>;
+
 /// A server of another system. It prints as `HOST:PORT`, without its login.
 #[derive(Clone)]
 pub struct Endpoint {
@@ -30,8 +34,8 @@ pub struct Endpoint {
     pub host: String,
     /// Its TCP port.
     pub port: u16,
-    /// The user and the password of its URL, as far as it has them.
-    pub login: Vec<Vec<u8>>,
+    /// That of its URL, or else that of `--source-user`.
+    pub login: Login,
     tls: Option<TlsConnector>,
     /// The host that the user named. It stays when `host` becomes that of another node.
     named_host: String,
@@ -62,7 +66,8 @@ impl Endpoint {
         Ok(Endpoint { named_host: host.clone(), host, port, login: Vec::new(), tls })
     }
 
-    /// Reads `SCHEME://[[USER]:PASSWORD@]HOST[:PORT]`. Any scheme but `plain_scheme` means TLS.
+    /// Reads `SCHEME://[[USER]:PASSWORD@]HOST[:PORT]`. Any scheme but `plain_scheme` means TLS. A URL without a login takes the user of
+    /// `credentials`, whose name may be empty.
     ///
     /// # Errors
     /// The URL has another form. No message repeats it, since it may hold a password.
@@ -81,9 +86,12 @@ impl Endpoint {
         }
         let host = url.host_str().ok_or_else(|| malformed("the URL has no host"))?;
         let parts = [url.username(), url.password().unwrap_or_default()];
-        let login = parts.into_iter().filter(|part| !part.is_empty());
+        let parts: [Vec<u8>; 2] = match &credentials.user {
+            Some((name, password)) if parts == ["", ""] => [name.clone().into(), password.clone().into()],
+            _ => parts.map(|part| percent_decode_str(part).collect()),
+        };
         Ok(Endpoint {
-            login: login.map(|part| percent_decode_str(part).collect()).collect(),
+            login: parts.into_iter().filter(|part| !part.is_empty()).map(Secret::new).collect(),
             ..Endpoint::new(
                 host,
                 url.port().unwrap_or(default_port),
@@ -177,11 +185,11 @@ mod tests {
     fn a_url_names_a_server_and_a_login() {
         let endpoint = parse("rediss://ann:p%40ss@[::1]:7000/0").unwrap();
         assert_eq!(endpoint.to_string(), "[::1]:7000");
-        assert_eq!(endpoint.login, [&b"ann"[..], b"p@ss"]);
+        assert_eq!(login(&endpoint), "ann p@ss");
         assert!(endpoint.is_secure());
         let endpoint = parse("redis://:pw@localhost").unwrap();
         assert_eq!(endpoint.to_string(), "localhost:6379");
-        assert_eq!(endpoint.login, [b"pw"]);
+        assert_eq!(login(&endpoint), "pw");
         assert!(!endpoint.is_secure());
     }
 
@@ -192,6 +200,23 @@ mod tests {
         {
             assert!(!parse(url).unwrap_err().to_string().contains('7'), "{url}");
         }
+    }
+
+    #[test]
+    fn a_url_without_a_login_takes_the_given_user_as_it_is_written() {
+        for (url, name, expected) in [
+            ("redis://a", "ann", "ann p%40/#"),
+            ("redis://a", "", "p%40/#"),
+            ("redis://:own@a", "ann", "own"),
+        ] {
+            let user = Some((name.to_owned(), "p%40/#".to_owned()));
+            let credentials = Credentials { user, ..Credentials::default() };
+            assert_eq!(login(&Endpoint::of_url(url, "redis", 6379, &credentials).unwrap()), expected);
+        }
+    }
+
+    fn login(endpoint: &Endpoint) -> String {
+        Vec::from_iter(endpoint.login.iter().map(|part| String::from_utf8_lossy(part.expose()))).join(" ")
     }
 
     fn parse(url: &str) -> Result<Endpoint, Failure> {

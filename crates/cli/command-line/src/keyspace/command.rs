@@ -189,6 +189,9 @@ async fn create(client: &Client, args: &CreateArgs) -> Outcome {
         leader_zone: args.leader_zone.clone(),
         options: from_files.into_iter().chain(args.set.clone()).chain(options).collect(),
     };
+    if let Some(Config::Redis(config)) = &config {
+        config.check_cluster(client).await?;
+    }
     // The member waits a tenth of a second longer for each shard.
     let patient = client
         .with_timeout(CHANGE_TIMEOUT + std::time::Duration::from_millis(100) * request.shards.unwrap_or(1));

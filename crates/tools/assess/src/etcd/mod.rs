@@ -21,7 +21,7 @@ use tokio_stream::StreamExt;
 
 use crate::Options;
 use crate::assessment::{Assessment, Finding, excerpt};
-use crate::guard::{self, Guard};
+use crate::guard::Guard;
 use crate::pace::Pace;
 use crate::sizing::{Data, Needs, Storage};
 pub(crate) use compare::Sides;
@@ -169,21 +169,13 @@ pub(crate) async fn examine(
     }
     let keyspace = options.keyspace.as_deref().filter(|name| *name != keyspaces::DEFAULT);
     let guard = etcd.guard().await;
-    // Into `default`, the import itself brings the users, and turns authentication on.
+    // The import brings the users, but turns authentication on only for `default`.
     Guard { requires_login: guard.requires_login && keyspace.is_some(), ..guard }
         .plan_client_port(assessment);
     match keyspace {
         Some(name) => {
             assessment.member_flags.push(guard.listen_flag(name, 2479));
             assessment.commands.push(needs.keyspace_command(name, keyspaces::ETCD, &[]));
-            if guard.requires_login {
-                assessment.warn(Finding::new(
-                    "login",
-                    "users",
-                    "they are copied only into the keyspace default",
-                ));
-                guard::plan_user(name, assessment);
-            }
         }
         None => assessment.member_flags.push(format!("--quota-backend-bytes {}", needs.quota_bytes)),
     }

@@ -19,7 +19,7 @@ const OPCODE_STAT: u8 = 0x10;
 const OPCODE_SASL_AUTH: u8 = 0x21;
 const STATUS_AUTH_ERROR: u16 = 0x20;
 
-const LOGIN_FORM: &str = "memcached://USER:PASSWORD@HOST";
+const LOGIN_FORM: &str = "set ALTHING_SOURCE_USER=USER:PASSWORD, or use memcached://USER:PASSWORD@HOST";
 
 pub(super) type Stats = BTreeMap<String, String>;
 
@@ -64,7 +64,7 @@ impl Connection {
                     Failure::new(format_args!("{endpoint} needs a user and a password")).next(LOGIN_FORM)
                 );
             };
-            if !timed(connection.log_in(user, password)).await.map_err(failed)? {
+            if !timed(connection.log_in(user.expose(), password.expose())).await.map_err(failed)? {
                 let what = format!("{endpoint} refuses the login: the user or the password is wrong");
                 return Err(Failure::new(what).next(LOGIN_FORM));
             }

@@ -16,16 +16,17 @@ pub(super) async fn give(endpoint: &Endpoint, keyspace: &str, plan: &RedisPlan, 
     if let (Ok(way), true) = (&way, assessment.blockers.is_empty()) {
         rehearse(way, endpoint, assessment).await;
     }
-    if endpoint.login.last().is_some_and(|password| is_token(password)) {
+    if endpoint.login.last().is_some_and(|password| is_token(password.expose())) {
         let detail =
             "it looks like a token that expires, and the import has to log in again until its cut-over";
         assessment.warn(Finding::new(KIND, "password", detail));
     }
     let arguments = match way {
-        Ok(RedisWayIn::Fenced) => format!("--follow --fence-source {}", url(endpoint)),
+        Ok(RedisWayIn::Fenced) => follow,
         Ok(RedisWayIn::Unfenced(why)) => {
-            let detail =
-                format!("stop the writers for the cut-over, because the source cannot be fenced: {why}");
+            let detail = format!(
+                "stop the writers for the cut-over, because the source cannot be paused and fenced: {why}"
+            );
             assessment.warn(Finding::new(KIND, "without a fence", detail));
             follow
         }

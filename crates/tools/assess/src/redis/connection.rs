@@ -10,7 +10,7 @@ use report::failure::Failure;
 
 use crate::pace::{Pace, TIMEOUT, lost, timed, unreachable};
 
-const LOGIN_FORM: &str = "redis://[USER]:PASSWORD@HOST, with special characters percent-encoded";
+const LOGIN_FORM: &str = "set ALTHING_SOURCE_USER=[USER]:PASSWORD, or use redis://[USER]:PASSWORD@HOST, with special characters percent-encoded";
 
 pub(super) struct Connection {
     pub(super) endpoint: Endpoint,
@@ -28,7 +28,7 @@ impl Connection {
         let mut connection =
             Connection { endpoint: endpoint.clone(), touches_keys: true, stream, pace: Pace::default() };
         let mut greeting: Vec<&[u8]> = vec![if endpoint.login.is_empty() { b"PING" } else { b"AUTH" }];
-        greeting.extend(endpoint.login.iter().map(Vec::as_slice));
+        greeting.extend(endpoint.login.iter().map(|part| &part.expose()[..]));
         check_greeting(endpoint, &connection.exchange(&[greeting]).await.map_err(failed)?[0])?;
         // Where the server has it, this keeps our reads from deciding what it evicts.
         connection.touches_keys = matches!(connection.call("CLIENT NO-TOUCH ON").await?, Reply::Error(_));

@@ -21,7 +21,7 @@ use migrate::{Endpoint, RedisPlan};
 use report::failure::Failure;
 
 use crate::Options;
-use crate::assessment::{Assessment, excerpt};
+use crate::assessment::{Assessment, Finding, excerpt};
 use crate::guard::Guard;
 use crate::sizing::{Data, Needs, Storage};
 pub use baseline::Baseline;
@@ -104,11 +104,18 @@ pub(crate) async fn examine(
     sentinels.check(keyspace, assessment);
     let transport = Guard::of_transport(Some(endpoint), &options.credentials);
     let guard = Guard { requires_login: plan.requires_login, is_local: settings.is_local, ..transport };
-    if guard.requires_certificate && !guard.requires_login {
+    if guard.requires_login {
+        Guard { requires_login: true, ..Guard::default() }.plan_client_port(assessment);
+    } else if guard.requires_certificate {
         transport.plan_client_port(assessment);
     }
-    assessment.member_flags.push(guard.listen_flag(keyspace, 6379));
+    assessment.member_flags.push(guard.redis_listen_flag(keyspace));
     if !assessment.precedes_import {
+        if guard.requires_login {
+            let detail =
+                "the import needs the cluster's authentication on, so its other clients need logins too";
+            assessment.warn(Finding::new("login", "password", detail));
+        }
         advice::give(endpoint, keyspace, &plan, assessment).await;
     }
     Ok(plan)

@@ -25,9 +25,9 @@ pub(super) async fn read(
     }
     // A server without `ACL` has one password, which opens everything.
     if let Some((password, user)) = login.split_last()
-        && user.iter().all(|name| name == RedisUser::DEFAULT.as_bytes())
+        && user.iter().all(|name| name.expose() == RedisUser::DEFAULT.as_bytes())
         && reply.is_unknown_command()
-        && let Ok(password) = str::from_utf8(password)
+        && let Ok(password) = str::from_utf8(password.expose())
     {
         let user = RedisUser::with_all_rights(password).map_err(Failure::new)?;
         plan.users.insert(RedisUser::DEFAULT.to_owned(), user);

@@ -54,7 +54,7 @@ pub(super) struct Walk {
 }
 
 impl Session {
-    /// A login in the URL is of the scheme `digest`. As in ZooKeeper, a wrong one only matches no ACL.
+    /// A login is of the scheme `digest`. As in ZooKeeper, a wrong one only matches no ACL.
     pub(super) async fn open(endpoint: &Endpoint) -> Result<Session, Failure> {
         if endpoint.login.len() == 1 {
             return Err(
@@ -73,7 +73,7 @@ impl Session {
             return Err(failed(unexpected()));
         }
         if !endpoint.login.is_empty() {
-            let secret = endpoint.login.join(&b':');
+            let secret = Vec::from_iter(endpoint.login.iter().map(|part| &part.expose()[..])).join(&b':');
             session
                 .send(AUTH_XID, &[Request::Auth { scheme: "digest".into(), secret: Some(&secret) }])
                 .await?;

@@ -9,6 +9,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use percent_encoding::percent_decode_str;
 use report::failure::Failure;
+use secret::Secret;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 use tokio::time::timeout;
@@ -19,20 +20,20 @@ use crate::endpoint::Endpoint;
 
 const PORT: u16 = 8500;
 const TLS_PORT: u16 = 8501;
-const USE_A_TOKEN: &str = "set CONSUL_HTTP_TOKEN to a token that can read all keys, nodes and services";
+const USE_A_TOKEN: &str = "set CONSUL_HTTP_TOKEN, or ALTHING_SOURCE_USER=:TOKEN, to a token that can read all keys, nodes and services";
 
 /// A running Consul, and a token for it.
 pub struct Consul {
     /// Where its HTTP API is.
     pub endpoint: Endpoint,
-    token: String,
+    token: Secret,
 }
 
 impl Consul {
-    /// Reads a `consul://` or `consuls://` URL. Without a token there, it takes `CONSUL_HTTP_TOKEN`.
+    /// Reads a `consul://` or `consuls://` URL. Without a token there, it takes the password of `credentials`, or else `CONSUL_HTTP_TOKEN`.
     ///
     /// # Errors
-    /// The URL is malformed, or `credentials` have a user.
+    /// The URL is malformed, or `credentials` have a user's name.
     pub fn new(source: &str, credentials: &Credentials) -> Result<Consul, Failure> {
         let malformed = || {
             Failure::new(
@@ -44,18 +45,19 @@ impl Consul {
             .filter(|url| url.path().len() <= 1 && url.query().is_none() && url.fragment().is_none())
             .ok_or_else(malformed)?;
         let host = url.host_str().ok_or_else(malformed)?;
-        if credentials.user.is_some() {
+        if credentials.user.as_ref().is_some_and(|(name, _)| !name.is_empty()) {
             return Err(Failure::new("Consul has no users").next(USE_A_TOKEN));
         }
         let is_secure = credentials.tls.is_some() || url.scheme() == "consuls";
         let port = url.port().unwrap_or(if is_secure { TLS_PORT } else { PORT });
-        let token = match url.password().unwrap_or(url.username()) {
-            "" => std::env::var("CONSUL_HTTP_TOKEN").unwrap_or_default(),
-            given => percent_decode_str(given).decode_utf8_lossy().into_owned(),
+        let token = match (url.password().unwrap_or(url.username()), &credentials.user) {
+            ("", Some((_, token))) => token.clone(),
+            ("", None) => std::env::var("CONSUL_HTTP_TOKEN").unwrap_or_default(),
+            (given, _) => percent_decode_str(given).decode_utf8_lossy().into_owned(),
         };
         Ok(Consul {
             endpoint: Endpoint::new(host, port, is_secure, credentials)?,
-            token: token.trim().to_owned(),
+            token: token.trim().into(),
         })
     }
 
@@ -81,7 +83,7 @@ impl Consul {
     pub(super) fn may_hide(&self, agent: &Value) -> bool {
         let version = agent["Config"]["Version"].as_str().unwrap_or_default().split('.');
         let marks_listings = version.map_while(|part| part.parse::<u32>().ok()).ge([1, 11]);
-        agent["DebugConfig"]["ACLsEnabled"] != false && (self.token.is_empty() || !marks_listings)
+        agent["DebugConfig"]["ACLsEnabled"] != false && (self.token.expose().is_empty() || !marks_listings)
     }
 
     /// The number of items that `path` lists. A feature that is turned off has none.
@@ -134,7 +136,7 @@ impl Consul {
     /// # Errors
     /// Consul does not answer.
     pub async fn open(&self, path: &str) -> io::Result<Response<Incoming>> {
-        self.endpoint.get(&format!("/v1/{path}"), &[("x-consul-token", &self.token)]).await
+        self.endpoint.get(&format!("/v1/{path}"), &[("x-consul-token", self.token.expose())]).await
     }
 
     /// The whole response, whatever its status.

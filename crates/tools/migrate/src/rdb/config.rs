@@ -9,7 +9,7 @@ use redis_machine::{Settings, split_words};
 use report::failure::Failure;
 use report::{escape, input, output};
 
-use super::plan::Keyspace;
+use super::plan::{Keyspace, check_cluster_is_protected};
 use super::users::RedisUser;
 
 const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -66,6 +66,20 @@ impl RedisConfig {
         Ok(config)
     }
 
+    /// Says before the keyspace is created whether the cluster can take the file.
+    ///
+    /// # Errors
+    /// The file has a password, and the cluster's authentication is off; or no answer.
+    pub fn check_cluster<'a>(&'a self, client: &'a Client) -> LocalBoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            if self.is_protected() { check_cluster_is_protected(client).await } else { Ok(()) }
+        })
+    }
+
+    fn is_protected(&self) -> bool {
+        self.users.get(RedisUser::DEFAULT).is_some_and(|user| !user.is_open())
+    }
+
     /// Gives the client's keyspace the settings and users, and says on standard error what was left out.
     ///
     /// # Errors
@@ -73,9 +87,9 @@ impl RedisConfig {
     pub fn apply<'a>(&'a self, client: &'a Client) -> LocalBoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
             let keyspace = Keyspace::open(client).await?;
-            let is_protected = self.users.get(RedisUser::DEFAULT).is_some_and(|user| !user.is_open());
-            let is_enforced = is_protected && keyspace.require_login().await?;
-            if !is_enforced && (is_protected || self.users.values().any(RedisUser::can_log_in)) {
+            if self.is_protected() {
+                keyspace.require_login().await?;
+            } else if self.users.values().any(RedisUser::can_log_in) {
                 output::warning(
                     "the users are enforced only on a port with ?auth=required, or after `althing auth enable`",
                 );

@@ -26,7 +26,12 @@ pub async fn import_url(client: &Client, url: &str, credentials: &Credentials) -
     let target = Target::empty(client).await?;
     let server = Server(endpoint(url, credentials)?);
     match import(client, &target, &server).await {
-        Ok(totals) => totals.print(client, "imported", None),
+        Ok(totals) => {
+            eprintln!(
+                "the source still takes writes, and they are not copied; --follow ends with a cut-over"
+            );
+            totals.print(client, "imported", None)
+        }
         Err(Stop::Fatal(failure)) => Err(failure),
         Err(Stop::Source(error)) => {
             Err(Failure::new(format_args!("cannot fetch the data of {}: {error}", server.0))

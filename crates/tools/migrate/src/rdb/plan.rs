@@ -1,7 +1,7 @@
 //! What a keyspace needs besides the data to replace a Redis server, and how it gets that.
 //!
 //! Invariants:
-//! - ClosedFirst: the ports demand a login before any user or key arrives.
+//! - ClosedFirst: the keyspace's ports and the members' client port demand a login before any user or key arrives.
 //! - NeverOverwrites: an option, a setting or a user that the keyspace has already stays, and is named if it differs. So a plan can be
 //!   applied again after an interruption.
 //!
@@ -88,13 +88,16 @@ impl RedisPlan {
     /// The cluster's refusal, or no answer.
     pub fn apply<'a>(&'a self, client: &'a Client) -> LocalBoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
+            if self.requires_login {
+                check_cluster_is_protected(client).await?;
+            }
             self.lines().iter().for_each(|line| eprintln!("plan: {}", escape::controls(line)));
             if Target::find(client).await?.is_none() {
                 self.create(client).await?;
             }
             let keyspace = Keyspace::open(client).await?;
-            if self.requires_login && !keyspace.require_login().await? {
-                return Err(Failure::new("the source demands a login, and this keyspace cannot take the option auth=required").next("run `althing upgrade finalize` or `althing auth enable`, or import only the data with --skip-plan"));
+            if self.requires_login {
+                keyspace.require_login().await?;
             }
             self.make_room(&keyspace).await?;
             keyspace.adopt_settings(&self.settings).await?;
@@ -150,18 +153,9 @@ impl Keyspace {
         Ok(Keyspace { admin, info })
     }
 
-    /// Returns false if the keyspace refuses the option, as it does before cluster version 5, and authentication is off.
-    pub(super) async fn require_login(&self) -> Result<bool, Failure> {
-        let has_auth = self.admin.read(&pb::AuthStatusRequest {}).await?.enabled;
-        match self.adopt_option(RedisModel::AUTH_OPTION, "required").await {
-            Ok(()) if has_auth => {}
-            Ok(()) => output::warning(
-                "until `althing auth enable`, whoever reaches the members' client port can download the keyspace",
-            ),
-            Err(ApiFailure::Refused { status: StatusCode::BAD_REQUEST, .. }) => return Ok(has_auth),
-            Err(failure) => return Err(failure.into()),
-        }
-        Ok(true)
+    /// The cluster must have passed [`check_cluster_is_protected`].
+    pub(super) async fn require_login(&self) -> Result<(), Failure> {
+        Ok(self.adopt_option(RedisModel::AUTH_OPTION, "required").await?)
     }
 
     pub(super) async fn adopt_settings(&self, wanted: &BTreeMap<String, String>) -> Result<(), Failure> {
@@ -212,6 +206,18 @@ impl Keyspace {
             _ => failure.into(),
         })
     }
+}
+
+/// Refuses to take over a Redis' password while the client port cannot tell an administrator from a stranger. That port would then
+/// refuse the keyspace to everybody, also to this command and to backups, and could not keep anybody from changing its users.
+pub(super) async fn check_cluster_is_protected(client: &Client) -> Result<(), Failure> {
+    if client.certificate_expires_at().is_some()
+        || admin_of(client).read(&pb::AuthStatusRequest {}).await?.enabled
+    {
+        return Ok(());
+    }
+    Err(Failure::new("that Redis demands a password, but this cluster's authentication is off; nothing was changed")
+        .next("run `althing user add root`, `althing user grant-role root root` and `althing auth enable`, and repeat this with --user root"))
 }
 
 fn name_of(client: &Client) -> &str {

@@ -38,8 +38,10 @@ impl Server {
     pub(super) async fn connect(&self) -> io::Result<Connection> {
         let mut connection = Connection::new(self.0.connect().await?, SILENCE_MAX);
         if !self.0.login.is_empty() {
-            let command: Vec<&[u8]> =
-                [&b"AUTH"[..]].into_iter().chain(self.0.login.iter().map(Vec::as_slice)).collect();
+            let command: Vec<&[u8]> = [&b"AUTH"[..]]
+                .into_iter()
+                .chain(self.0.login.iter().map(|part| &part.expose()[..]))
+                .collect();
             allowed(connection.call(&command).await)?
                 .map_err(|why| io::Error::new(io::ErrorKind::PermissionDenied, LoginRefused(why)))?;
         }

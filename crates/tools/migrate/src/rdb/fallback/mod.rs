@@ -26,9 +26,10 @@ use report::output;
 use serde_json::json;
 
 use self::keyspace::Keyspace;
-pub use self::remote::{Access, Login};
+pub use self::remote::Access;
 pub use self::set::set;
 pub use self::switch::switch;
+pub use crate::endpoint::Login;
 
 /// As `althing compare` exits when the sides differ.
 const NOT_CURRENT: u8 = 3;

@@ -10,8 +10,9 @@ use redis_machine::{DbKey, DumpedKey, parse_i64};
 use redis_store::Reply;
 use report::failure::Failure;
 use report::output;
+use secret::{Secret, SecretUrl};
 
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Endpoint, Login};
 use crate::rdb::connection::{Connection, accepted};
 use crate::rdb::detach::Stay;
 use crate::rdb::primary::primaries;
@@ -21,14 +22,11 @@ use crate::rdb::source::Server;
 /// The setting that holds the name by which a keyspace knows its fallback.
 pub(super) const ANNOUNCED: &str = "replica-announce-ip";
 
-/// The arguments of `AUTH`: none, a password, or a user and a password.
-pub type Login = Vec<Vec<u8>>;
-
 /// How to reach the server and its Sentinels.
 pub struct Access {
     /// `redis://` or `rediss://`, with a login that may reconfigure the server.
-    pub url: String,
-    /// For TLS.
+    pub url: SecretUrl,
+    /// For TLS, and the login if the URL has none.
     pub credentials: Credentials,
     /// The server's login is never sent to its Sentinels: whoever may publish there can announce one.
     pub sentinel_login: Login,
@@ -90,11 +88,15 @@ impl Remote {
     }
 
     /// Sets what the server tells its primary: its address, and its login.
-    pub(super) async fn set_identity(&mut self, announced: &str, login: &[Vec<u8>]) -> Result<(), Failure> {
+    pub(super) async fn set_identity(
+        &mut self,
+        announced: &str,
+        login: &[Secret<Vec<u8>>],
+    ) -> Result<(), Failure> {
         let (user, password): (&[u8], &[u8]) = match login {
             [] => (b"", b""),
-            [password] => (b"default", password),
-            [user, password, ..] => (user, password),
+            [password] => (b"default", password.expose()),
+            [user, password, ..] => (user.expose(), password.expose()),
         };
         self.send(&[
             b"CONFIG",

@@ -48,7 +48,7 @@ struct Address {
 
 impl Sentinels {
     /// Those that announce themselves at the server, and all that they know of.
-    pub(super) async fn find(server: &Endpoint, login: &[Vec<u8>]) -> Sentinels {
+    pub(super) async fn find(server: &Endpoint, login: &[secret::Secret<Vec<u8>>]) -> Sentinels {
         let mut found = Sentinels::default();
         let mut known = listen(server).await.unwrap_or_else(|failure| {
             found.problems.push(failure.what().to_owned());

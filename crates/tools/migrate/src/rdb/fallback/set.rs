@@ -14,9 +14,10 @@ use report::failure::{Failure, Outcome};
 use report::output;
 use serde_json::json;
 
+use super::Login;
 use super::keyspace::Keyspace;
 use super::own_writes::Proof;
-use super::remote::{ANNOUNCED, Access, Fields, Login, Remote, new_name};
+use super::remote::{ANNOUNCED, Access, Fields, Remote, new_name};
 use super::sentinels::Sentinels;
 use crate::rdb::{endpoint, fence};
 
@@ -56,7 +57,7 @@ struct Plan {
     proof: Option<Proof>,
 }
 
-/// Makes a server the keyspace's fallback, and waits until it is current. It logs in with `follower_login`, or else as its URL says.
+/// Makes a server the keyspace's fallback, and waits until it is current. It logs in with `follower_login`, or else as this command logs in there.
 ///
 /// # Errors
 /// It cannot follow, a Sentinel cannot be reached, or it may have writes of its own and there is no file to `save` them in.
@@ -69,7 +70,7 @@ pub fn set<'a>(
     Box::pin(async move {
         let keyspace = Keyspace::open(client).await?;
         keyspace.check_not_switched()?;
-        let mut server = Remote::connect(endpoint(&access.url, &access.credentials)?).await?;
+        let mut server = Remote::connect(endpoint(access.url.expose(), &access.credentials)?).await?;
         let mut sentinels = Sentinels::find(&server.endpoint, &access.sentinel_login).await;
         let info = server.info().await?;
         check_suitable(&mut server, &info).await?;

@@ -29,7 +29,7 @@ const FORCED_WAIT: Duration = Duration::from_secs(10);
 /// The server is not the fallback, is not current or ready, or differs; the keyspace then goes on taking writes. Or a Sentinel cannot be reached.
 pub fn switch<'a>(client: &'a Client, access: &'a Access, is_forced: bool) -> LocalBoxFuture<'a, Outcome> {
     Box::pin(async move {
-        let mut server = Remote::connect(endpoint(&access.url, &access.credentials)?).await?;
+        let mut server = Remote::connect(endpoint(access.url.expose(), &access.credentials)?).await?;
         let announced = server.setting(ANNOUNCED).await?;
         let mut sentinels = Sentinels::find(&server.endpoint, &access.sentinel_login).await;
         let sealed = match is_forced {
