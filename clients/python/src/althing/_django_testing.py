@@ -59,8 +59,8 @@ def _check(operation: Operation, earlier: list[Operation]) -> None:
 
 
 class TestCaseTransaction(Transaction):
-    def __init__(self, client: Client, timeout: float, alias: str, own: OwnId | None, *, is_request: bool) -> None:
-        super().__init__(client, timeout, own=own, is_request=is_request)
+    def __init__(self, client: Client, timeout: float, alias: str, own: OwnId | None) -> None:
+        super().__init__(client, timeout, own=own)
         self._alias = alias
         self._attempt = self.id
         self._writes: list[Operation] = []

@@ -77,11 +77,3 @@ class LockLost(Error):
 
 class GuardFailed(LockLost):
     """A transaction's guard found its lock lost. Nothing of that transaction takes effect."""
-
-
-class OutsideTransactionWarning(UserWarning):
-    """Work seems to belong to a transaction, but it takes effect even if that transaction aborts."""
-
-
-class NestedTransactionWarning(UserWarning):
-    """A transaction began inside the block of another, and the program has not said whether they belong together."""

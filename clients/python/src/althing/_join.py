@@ -20,7 +20,7 @@ class Part(Transaction):
             raise ValueError("the token does not come from share()")
         self.id, secret = token.split(":")
         super().__init__(client, STEP_SECONDS)
-        self._is_shared = self._refuses_django_writes = True
+        self._is_shared = True
         self._part = f"?part={secret}&joiner={uuid.uuid4().hex}"
 
     def on_commit(self, hook: Callable[[], object]) -> None:

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import os
-import sys
-import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal, TypeVar, get_args
 
-from ._errors import Error, NestedTransactionWarning
+from ._errors import Error
 
 if TYPE_CHECKING:
     from ._transaction import Transaction
@@ -19,6 +17,8 @@ if TYPE_CHECKING:
 Nested = Literal["join", "require", "separate"]
 
 T = TypeVar("T")
+
+SEPARATE_ADVICE = "to commit it alone, run it in a block of althing.outside()"
 
 
 @dataclass
@@ -55,22 +55,24 @@ def outside() -> Iterator[None]:
         _INNERMOST.reset(token)
 
 
-def to_join(nested: Nested | None, kind: type[T]) -> T | None:
+def to_join(nested: Nested, kind: type[T]) -> T | None:
     """The transaction that a new block becomes part of, if any."""
-    if nested not in (None, *get_args(Nested)):
+    if nested not in get_args(Nested):
         raise ValueError('nested must be "join", "require" or "separate"')
     block = open_block()
     if block is None and nested == "require":
         raise Error('nested="require" needs a transaction around it, and none is open in this thread or task')
     if block is None or nested == "separate":
         return None
-    if nested is None:
-        message = 'this transaction commits even if the one around it aborts; choose nested="join" or nested="separate"'
-        warnings.warn(message, NestedTransactionWarning, stacklevel=application_level())
-        return None
     if not isinstance(block.transaction, kind):
-        raise Error("a block of althing.aio and a synchronous one cannot join each other")
+        raise Error(f"a block of althing.aio and a synchronous one cannot join each other; {SEPARATE_ADVICE}")
     return block.transaction
+
+
+def refuse_inside_block(what: str) -> None:
+    """For work with an id of its own, which cannot be a part of another transaction."""
+    if open_block():
+        raise Error(f"{what} cannot join the transaction around it; {SEPARATE_ADVICE}")
 
 
 def open_block() -> _Block | None:
@@ -78,11 +80,3 @@ def open_block() -> _Block | None:
     while block and (block.transaction is None or block.process != os.getpid()):
         block = block.outer
     return block
-
-
-def application_level(*frameworks: str) -> int:
-    """Python warns once for each line, so a warning must name the application's."""
-    level = 1
-    while sys._getframe(level).f_globals.get("__name__", "").partition(".")[0] in ("althing", "contextlib", *frameworks):
-        level += 1
-    return level

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 from ._blocks import completed, refuse_deferred
 from ._client import Answer, Client, ResultLost, default_client
 from ._errors import Aborted, AlreadyCommitted, OutcomeUnknown, Refused, Unavailable
+from ._nesting import open_block, refuse_inside_block
 from ._sql_errors import is_serialization_failure
 from ._transaction import OwnId, Transaction, ending_of, running, transaction
 
@@ -38,12 +39,16 @@ class Retries:
 
 
 def transact(work: Callable[[Transaction], T], *, timeout: float = 30.0, client: Client | None = None, id: str | None = None) -> T:
-    """Runs `work` in a separate transaction, and again after each retryable abort or serialization failure, for `retry_for`.
+    """Runs `work` in a transaction, and again after each retryable abort or serialization failure, for `retry_for`.
 
     So `work` must have no other effects. It is never repeated after OutcomeUnknown; with an `id`, the caller may do that.
+    Inside another block, it is part of that transaction, and runs once: only the whole can be repeated.
     """
     refuse_deferred(work)
-    return repeat(lambda: transaction(timeout=timeout, client=client, nested="separate", id=id), work, client)
+    if open_block():
+        with transaction(client=client, id=id) as tx:
+            return completed(work(tx))
+    return repeat(lambda: transaction(timeout=timeout, client=client, id=id), work, client)
 
 
 def once(
@@ -60,6 +65,7 @@ def once(
     Raises AlreadyCommitted if the id has committed, but the cluster does not have its result.
     """
     refuse_deferred(work)
+    refuse_inside_block("once")
     own, cluster = OwnId(id, fingerprint), client or default_client()
     try:
         return repeat(lambda: running(Transaction(cluster, timeout, own=own)), lambda tx: tx._keep_result(completed(work(tx))), cluster)
@@ -90,6 +96,7 @@ def submit(id: str, request: Mapping[str, object], *, client: Client | None = No
     After OutcomeUnknown, submit it again with the same id, which returns the first outcome. After Aborted, use a new id.
     Raises AlreadyCommitted if the id has committed, but the cluster has lost that outcome's results.
     """
+    refuse_inside_block("submit")
     try:
         return (client or default_client()).post("transactions", {**request, "id": id}, repeatable=True)
     except ResultLost:

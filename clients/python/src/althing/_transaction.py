@@ -33,7 +33,7 @@ from ._errors import (
 from ._escapes import watch
 from ._heartbeat import heartbeat
 from ._lock import Lock
-from ._nesting import Nested, block_of, to_join
+from ._nesting import SEPARATE_ADVICE, Nested, block_of, to_join
 from ._savepoints import Operation, Savepoints
 from ._script import Parameters
 from ._sql_errors import is_key_taken, is_serialization_failure
@@ -96,15 +96,11 @@ class OwnId:
 class Transaction:
     """An open transaction, for one thread. After its block, `finished` says whether every database has applied the commit yet."""
 
-    def __init__(
-        self, client: Client, timeout: float, enlist: Sequence[str] = (), own: OwnId | None = None, *, is_request: bool = False
-    ) -> None:
+    def __init__(self, client: Client, timeout: float, enlist: Sequence[str] = (), own: OwnId | None = None) -> None:
         self.finished = False
         self._client = client
         self._timeout = timeout
         self._own = own
-        # Whether a decorator runs it for an HTTP request. Any write outside it is then an error, since a repetition would repeat it.
-        self._is_request = self._refuses_django_writes = is_request
         # The query by which a service that has joined names its part.
         self._part = ""
         self._settings = (math.ceil(timeout * 1000), tuple(enlist))
@@ -236,9 +232,9 @@ class Transaction:
     def _joined(self, client: Client | None, own_id: str | None = None) -> Iterator[None]:
         """An inner block. Its work cannot be undone alone, so its failure is that of the whole."""
         if client not in (None, self._client):
-            raise Error("a block cannot join the transaction of another client")
+            raise Error(f"a block cannot join the transaction of another client; {SEPARATE_ADVICE}")
         if own_id is not None:
-            raise Error("a block that joins another cannot have an id of its own")
+            raise Error(f"a block that joins another cannot have an id of its own; {SEPARATE_ADVICE}")
         self._joined_blocks += 1
         try:
             yield
@@ -528,15 +524,15 @@ def _in_requests(operations: Sequence[Operation]) -> Iterator[list[Operation]]:
 
 @block
 def transaction(
-    *, timeout: float = 30.0, client: Client | None = None, nested: Nested | None = None, id: str | None = None
+    *, timeout: float = 30.0, client: Client | None = None, nested: Nested = "join", id: str | None = None
 ) -> Iterator[Transaction]:
     """Commits everywhere at the end of the block, or nowhere. It aborts if that takes over `timeout` seconds.
 
     After an exception nothing has taken effect, unless it is OutcomeUnknown, HeuristicDamage, an interrupt during the commit, or
     from a hook that runs after the commit.
 
-    Inside another block, `nested="join"` makes this one part of that transaction, and `"separate"` lets it commit alone. The default
-    is the latter, with a warning. `"require"` joins, and fails if there is no transaction to join.
+    Inside another block, this one is part of that transaction. With `nested="separate"` it commits alone. `"require"` joins, and
+    fails if there is no transaction to join.
 
     At most one transaction with the same `id` commits, so the block may be run again after OutcomeUnknown. It waits for an attempt
     that still runs, and raises AlreadyCommitted if one has committed.
@@ -553,7 +549,8 @@ def transaction(
 def running(tx: Transaction) -> Iterator[Transaction]:
     try:
         with tx._heartbeat():
-            with block_of(tx, tx), watch(is_request=tx._is_request):
+            with block_of(tx, tx):
+                watch()
                 yield tx
                 tx._flush()
             tx._send_held()

@@ -18,7 +18,7 @@ from ._errors import Aborted, AlreadyCommitted
 from ._escapes import watch
 from ._join import Part
 from ._lock import Kind, Lock, LockRequest
-from ._nesting import Nested, block_of, to_join
+from ._nesting import Nested, block_of, open_block, refuse_inside_block, to_join
 from ._script import Parameters
 from ._transaction import OwnId
 
@@ -125,7 +125,7 @@ class Transaction:
 
 @asynccontextmanager
 async def transaction(
-    *, timeout: float = 30.0, client: Client | None = None, nested: Nested | None = None, id: str | None = None
+    *, timeout: float = 30.0, client: Client | None = None, nested: Nested = "join", id: str | None = None
 ) -> AsyncIterator[Transaction]:
     """As `althing.transaction`. A task that is cancelled inside the block aborts; during the commit, either outcome is possible."""
     if outer := to_join(nested, Transaction):
@@ -145,6 +145,9 @@ async def transact(
     work: Callable[[Transaction], Awaitable[T]], *, timeout: float = 30.0, client: Client | None = None, id: str | None = None
 ) -> T:
     """As `althing.transact`."""
+    if open_block():
+        async with transaction(client=client, id=id) as tx:
+            return await work(tx)
     return await _repeat(_beginner(client, timeout, None if id is None else OwnId(id)), work, client)
 
 
@@ -157,6 +160,7 @@ async def once(
     client: Client | None = None,
 ) -> Any:
     """As `althing.once`."""
+    refuse_inside_block("once")
 
     async def keep(tx: Transaction) -> Any:
         return tx._tx._keep_result(completed(await work(tx)))
@@ -169,6 +173,7 @@ async def once(
 
 async def submit(id: str, request: Mapping[str, object], *, client: Client | None = None) -> Answer:
     """As `althing.submit`."""
+    refuse_inside_block("submit")
     return await _in_thread(lambda: _retry.submit(id, request, client=client))
 
 
@@ -192,7 +197,8 @@ async def _repeat(
 async def _running(tx: Transaction) -> AsyncIterator[Transaction]:
     try:
         with tx._tx._heartbeat():
-            with block_of(tx, tx._tx), watch(is_request=tx._tx._is_request):
+            with block_of(tx, tx._tx):
+                watch()
                 yield tx
             if tx._opening.locked():
                 raise Aborted(f"a task is still opening a branch of transaction {tx.id}")

@@ -20,7 +20,9 @@ from ._blocks import completed, refuse_generator
 from ._client import Client, default_client
 from ._errors import Error
 from ._idempotency import KEY_HEADER, ErrorResponse, Reply, own_id, reply_to
+from ._nesting import refuse_inside_block
 from ._retry import repeat
+from ._signatures import resolved_signature
 from ._transaction import OwnId, Transaction, running
 
 __all__ = ["idempotent"]
@@ -58,7 +60,7 @@ def idempotent(
 
     def decorate(endpoint: Endpoint) -> Endpoint:
         refuse_generator(endpoint)
-        signature = inspect.signature(endpoint)
+        signature = resolved_signature(endpoint)
         if not signature.parameters:
             raise TypeError("the endpoint's first parameter must take the transaction")
         wrapper = _wrap_async(endpoint) if inspect.iscoroutinefunction(endpoint) else _wrap(endpoint)
@@ -88,7 +90,7 @@ class _Call:
 
     def begin(self) -> Transaction:
         self._undo()
-        return Transaction(self.client, self._timeout, own=self._own, is_request=True)
+        return Transaction(self.client, self._timeout, own=self._own)
 
     def fresh(self, arguments: dict[str, object]) -> dict[str, object]:
         """Copies what FastAPI has parsed from the request, since an attempt may change it. The values of dependencies stay."""
@@ -127,16 +129,22 @@ class _Call:
     def _render(self, value: object) -> Response:
         """As FastAPI does after an endpoint has returned."""
         route = self._route
+        status = self._response.status_code or route.status_code
+        options = {"status_code": status} if status else {}
+        # A default class is wrapped in a placeholder.
+        response_class = getattr(route.response_class, "value", route.response_class)
         if field := route.response_field:
             model, errors = field.validate(value, {}, loc=("response",))
             if errors:
                 raise ResponseValidationError(errors, body=value)
-            content = field.serialize(model, **{name: getattr(route, f"response_model_{name}") for name in _MODEL_OPTIONS})
+            model_options = {name: getattr(route, f"response_model_{name}") for name in _MODEL_OPTIONS}
+            # Where FastAPI lets Pydantic write the JSON, a NaN becomes null.
+            if response_class is not route.response_class and hasattr(field, "serialize_json"):
+                response = Response(field.serialize_json(model, **model_options), media_type="application/json", **options)
+            else:
+                response = response_class(field.serialize(model, **model_options), **options)
         else:
-            content = jsonable_encoder(value)
-        status = self._response.status_code or route.status_code
-        # A default class is wrapped in a placeholder.
-        response = getattr(route.response_class, "value", route.response_class)(content, **({"status_code": status} if status else {}))
+            response = response_class(jsonable_encoder(value), **options)
         if not is_body_allowed_for_status_code(response.status_code):
             response.body = b""
         response.raw_headers += self._response.raw_headers
@@ -145,6 +153,7 @@ class _Call:
 
 def _wrap(endpoint: Endpoint) -> Endpoint:
     def wrapper(*, althing_call: _Call, **arguments: object) -> Response:
+        refuse_inside_block("idempotent")
         call = althing_call
 
         def work(tx: Transaction) -> Response:
@@ -160,6 +169,7 @@ def _wrap(endpoint: Endpoint) -> Endpoint:
 
 def _wrap_async(endpoint: Endpoint) -> Endpoint:
     async def wrapper(*, althing_call: _Call, **arguments: object) -> Response:
+        refuse_inside_block("idempotent")
         call = althing_call
 
         async def work(tx: aio.Transaction) -> Response:

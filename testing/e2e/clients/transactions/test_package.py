@@ -373,13 +373,16 @@ def test_a_branch_is_not_called_rolled_back_while_it_is_open() -> None:
     until(lambda: [branch["state"] for branch in api(f"transactions/{tx.id}")["branches"]] == ["rolled_back"] * 2)
 
 
-def test_a_nested_block_joins_or_commits_alone(recwarn: pytest.WarningsRecorder) -> None:
+def test_a_nested_block_joins_unless_it_asks_to_commit_alone() -> None:
     with pytest.raises(KeyError), althing.transaction():
-        for number, nested in enumerate([None, "separate", "join"], 1):
-            with althing.transaction(nested=nested) as tx:
-                sell(tx, number)
+        with althing.outside():
+            althing.transact(lambda tx: sell(tx, 1))
+        with althing.transaction(nested="separate") as tx:
+            sell(tx, 2)
+        with althing.transaction() as tx:
+            sell(tx, 3)
+        althing.transact(lambda tx: sell(tx, 5))
         raise KeyError
-    assert [it.filename for it in recwarn if it.category is althing.NestedTransactionWarning] == [__file__]
     with pytest.raises(althing.Aborted), althing.transaction(), suppress(KeyError), althing.transaction(nested="join") as tx:
         sell(tx, 3)
         raise KeyError

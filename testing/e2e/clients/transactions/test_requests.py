@@ -7,10 +7,9 @@ import threading
 import time
 import unittest
 import uuid
-import warnings
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import ExitStack, contextmanager, suppress
 from typing import Annotated, Any
 
 import althing
@@ -373,15 +372,48 @@ def test_djangos_writes_in_a_joined_service_need_their_database_named(name: str)
         assert marks(name) == [name] * commits
 
 
-def test_a_write_to_a_database_that_is_not_named_warns_unless_it_is_meant(name: str) -> None:
-    with warnings.catch_warnings(record=True) as seen, althing.django.atomic():
-        warnings.simplefilter("always")
-        Mark.objects.create(id=name)
+@pytest.mark.parametrize("framework", ["django", "sqlalchemy"])
+def test_a_write_outside_the_transaction_fails_unless_it_is_meant(name: str, framework: str) -> None:
+    def write(mark: str) -> None:
+        if framework == "django":
+            Mark.objects.using("maria").create(id=mark)
+        else:
+            with MARIA.engine.begin() as connection:
+                connection.execute(insert(mark))
+
+    with pytest.raises(althing.Error, match="would commit without"), althing.transaction() as tx:
+        tx.put(name, "placed")
         with althing.outside():
-            Mark.objects.using("maria").create(id=name)
-        assert not seen
-        Mark.objects.using("maria").filter(id=name).update(id=name)
-    assert [(it.category, it.filename) for it in seen] == [(althing.OutsideTransactionWarning, __file__)]
+            write(f"{name}-meant")
+        with suppress(althing.Error):
+            write(f"{name}-escaped")
+    assert MARIA.query("SELECT id FROM marks WHERE id LIKE %s", f"{name}%") == [(f"{name}-meant",)]
+    assert althing.transact(lambda tx: tx.get(name)) is None
+
+
+def test_work_with_its_own_id_is_refused_inside_a_block(name: str) -> None:
+    with althing.transaction():
+        for work in (
+            lambda: althing.once(name, pytest.fail),
+            lambda: althing.transact(pytest.fail, id=name),
+            lambda: althing.submit(name, {"operations": [{"put": name, "value": "alone"}]}),
+            DjangoShop(name, False).post,
+        ):
+            with pytest.raises(althing.Error, match="to commit it alone"):
+                work()
+        with althing.outside():
+            assert althing.once(name, lambda _: 1) == 1
+
+
+def test_async_transact_joins_the_block_around_it(name: str) -> None:
+    async def main() -> None:
+        async with aio.transaction():
+            await aio.transact(lambda tx: tx.put(name, "charged"))
+            raise KeyError
+
+    with pytest.raises(KeyError):
+        asyncio.run(main())
+    assert althing.transact(lambda tx: tx.get(name)) is None
 
 
 def spanning() -> Iterator[None]:
@@ -394,8 +426,21 @@ async def spanning_async() -> AsyncIterator[None]:
         yield
 
 
+def spanning_in_a_stack() -> Iterator[None]:
+    with ExitStack() as stack:
+        stack.enter_context(althing.transaction())
+        yield
+
+
+def spanning_in_a_helper() -> Iterator[None]:
+    with contextmanager(spanning)():
+        yield
+
+
 def ending_first() -> Iterator[None]:
     althing.transact(lambda _: None)
+    with contextmanager(spanning)():
+        pass
     with althing.transaction():
         pass
     yield
@@ -403,15 +448,20 @@ def ending_first() -> Iterator[None]:
         pass
 
 
-@pytest.mark.parametrize(
-    ("dependency", "warns"),
-    [(Depends(spanning), True), (Depends(spanning_async), True), (Depends(spanning_async, scope="function"), False), (Depends(ending_first), False)],
-)
-def test_a_dependency_that_commits_after_the_response_warns(dependency: Any, warns: bool, recwarn: pytest.WarningsRecorder) -> None:
+@pytest.mark.parametrize("dependency", [spanning, spanning_async, spanning_in_a_stack, spanning_in_a_helper])
+def test_a_dependency_that_would_commit_after_the_response_fails_before_the_endpoint(dependency: Any) -> None:
+    app = FastAPI()
+    app.get("/", dependencies=[Depends(dependency)])(lambda: pytest.fail("the endpoint ran"))
+    assert TestClient(app, raise_server_exceptions=False).get("/").status_code == 500
+    with pytest.raises(althing.Error, match="after the response"):
+        TestClient(app).get("/")
+
+
+@pytest.mark.parametrize("dependency", [Depends(spanning_async, scope="function"), Depends(ending_first)])
+def test_a_dependency_whose_transaction_ends_in_time_is_served(dependency: Any) -> None:
     app = FastAPI()
     app.get("/", dependencies=[dependency])(lambda: None)
-    TestClient(app).get("/")
-    assert [it.filename for it in recwarn if it.category is althing.OutsideTransactionWarning] == [__file__] * warns
+    assert TestClient(app).get("/").status_code == 200
 
 
 def test_tasks_that_open_one_resource_share_its_branch(name: str) -> None:

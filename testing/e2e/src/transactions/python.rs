@@ -13,9 +13,11 @@ use tempfile::TempDir;
 use super::bank::{BETWEEN_FAULTS, VICTIMS, is_quiet, strike};
 use super::rig::Rig;
 
-const PACKAGES: [&str; 13] = [
+const PACKAGES: [&str; 15] = [
     "sqlalchemy[asyncio]",
     "django",
+    "djangorestframework",
+    "django-ninja",
     "fastapi",
     "httpx",
     "python-multipart",
