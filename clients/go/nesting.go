@@ -3,24 +3,22 @@ package althing
 import (
 	"context"
 	"errors"
-	"log"
-	"sync"
 )
 
-// Nesting says what a transaction does if its context carries another; see Tx.Context. The zero value is like Separate, and logs a
-// warning the first time.
+// Nesting says what a transaction does if its context carries another; see Tx.Context.
 type Nesting int
 
 const (
 	// Join makes the work of Transact part of the outer transaction, whose options apply. If that work fails, the whole aborts.
-	Join Nesting = iota + 1
+	// It is the default.
+	Join Nesting = iota
 	// Separate commits alone, even if the outer transaction aborts.
 	Separate
 )
 
 type txKey struct{}
 
-var nestingWarning sync.Once
+const separateAdvice = "to commit it alone, set TxOptions.Nested to Separate"
 
 // Context returns a context that carries the transaction, so that a function which is called with it can join.
 func (tx *Tx) Context(parent context.Context) context.Context {
@@ -32,23 +30,17 @@ func outerTx(ctx context.Context) *Tx {
 	return tx
 }
 
-// checkSeparate is called before a transaction of its own begins.
-func checkSeparate(ctx context.Context, nested Nesting) error {
-	switch {
-	case outerTx(ctx) == nil || nested == Separate:
-	case nested == Join:
-		return errors.New("althing: only Transact can join a transaction")
-	default:
-		nestingWarning.Do(func() {
-			log.Print("althing: a transaction commits even if the one around it aborts; set TxOptions.Nested to Join or Separate")
-		})
+// toJoin returns the transaction that new work becomes part of, if any.
+func toJoin(ctx context.Context, options TxOptions) *Tx {
+	if options.Nested == Separate {
+		return nil
 	}
-	return nil
+	return outerTx(ctx)
 }
 
 func (tx *Tx) join(client *Client, work func(*Tx) error) (err error) {
 	if client != tx.client {
-		return errors.New("althing: cannot join the transaction of another client")
+		return errors.New("althing: cannot join the transaction of another client; " + separateAdvice)
 	}
 	if err := tx.usable(); err != nil {
 		return err

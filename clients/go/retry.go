@@ -18,7 +18,7 @@ const (
 // TransactWithRetry is Transact, and runs work again after each retryable abort or serialization failure, for Config.RetryFor.
 // So work must have no other effects. It is never repeated after an *UnknownOutcomeError, or as a part of an outer transaction.
 func (c *Client) TransactWithRetry(ctx context.Context, options TxOptions, work func(*Tx) error) error {
-	if outerTx(ctx) != nil && options.Nested == Join {
+	if toJoin(ctx, options) != nil {
 		return c.Transact(ctx, options, work)
 	}
 	giveUp := time.Now().Add(c.retryFor)
@@ -39,6 +39,9 @@ func (c *Client) TransactWithRetry(ctx context.Context, options TxOptions, work 
 // After an *UnknownOutcomeError, submit it again with the same id, which returns the first outcome. After an abort, use a new id.
 // The error wraps ErrAlreadyCommitted if the id has committed, but the cluster has lost that outcome's results.
 func (c *Client) Submit(ctx context.Context, id string, transaction map[string]any) (json.RawMessage, error) {
+	if outerTx(ctx) != nil {
+		return nil, errors.New("althing: Submit cannot join the context's transaction; to commit it alone, pass a context without one")
+	}
 	fields := map[string]any{}
 	for name, value := range transaction {
 		fields[name] = value

@@ -82,9 +82,9 @@ const (
 // Transact runs work in a transaction. It commits if work returns nil, and rolls back after an error or a panic.
 // Its own errors are those of Begin and Commit.
 func (c *Client) Transact(ctx context.Context, options TxOptions, work func(*Tx) error) error {
-	if outer := outerTx(ctx); outer != nil && options.Nested == Join {
+	if outer := toJoin(ctx, options); outer != nil {
 		if options.ID != "" {
-			return errors.New("althing: work that joins another transaction cannot have an id of its own")
+			return errors.New("althing: work that joins another transaction cannot have an id of its own; " + separateAdvice)
 		}
 		return outer.join(c, work)
 	}
@@ -101,8 +101,8 @@ func (c *Client) Transact(ctx context.Context, options TxOptions, work func(*Tx)
 
 // Begin begins a transaction. Call Commit or Rollback, which also release its database connections.
 func (c *Client) Begin(ctx context.Context, options TxOptions) (*Tx, error) {
-	if err := checkSeparate(ctx, options.Nested); err != nil {
-		return nil, err
+	if toJoin(ctx, options) != nil {
+		return nil, errors.New("althing: only Transact can join the context's transaction; " + separateAdvice)
 	}
 	if options.Timeout == 0 {
 		options.Timeout = defaultTimeout

@@ -55,4 +55,4 @@ pub use lock::{Acquire, Lock, LockKind};
 pub use registry::{Register, Registration};
 #[cfg(any(feature = "postgres", feature = "mysql"))]
 pub use transaction::sql::{Database, Isolation};
-pub use transaction::{Begin, Committed, Joined, Key, Message, Outcome, Savepoint, Transaction};
+pub use transaction::{Begin, Committed, Joined, Key, Message, Outcome, Savepoint, Transaction, outside};

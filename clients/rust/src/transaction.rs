@@ -14,6 +14,7 @@
 mod branch;
 mod heartbeat;
 mod join;
+mod nesting;
 mod offers;
 mod open;
 mod outcome;
@@ -25,6 +26,7 @@ mod steps;
 mod write;
 
 pub use join::Joined;
+pub use nesting::outside;
 pub(crate) use offers::RecentResources;
 pub use open::{Begin, Committed, Transaction};
 pub use outcome::Outcome;

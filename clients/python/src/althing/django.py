@@ -1,10 +1,6 @@
 """One transaction across Django's databases."""
 
-import copy
 import functools
-import hashlib
-import io
-import json
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, _GeneratorContextManager, closing, suppress
 from contextvars import ContextVar
@@ -16,17 +12,19 @@ from django import db
 from django.db import transaction as local
 from django.http import HttpResponse
 
-from ._blocks import Block, block, completed, refuse_generator
+from ._blocks import Block, block, refuse_generator
 from ._client import Client, default_client
+from ._django_calls import Call, call_of
 from ._django_testing import TestCaseTransaction, committed, test_blocks
 from ._errors import Aborted, Error
 from ._escapes import ENLISTED
 from ._idempotency import KEY_HEADER, ErrorResponse, Reply, own_id, reply_to
 from ._join import Part
-from ._nesting import Nested, to_join
+from ._nesting import Nested, refuse_inside_block, to_join
 from ._retry import repeat
 from ._savepoints import Savepoints
 from ._script import Parameters, begin_statements, prepare_statements, with_prepare
+from ._signatures import resolved_signature
 from ._transaction import Destination, OwnId, Transaction, running
 
 __all__ = ["Published", "atomic", "current", "execute_last", "idempotent", "join", "published"]
@@ -49,12 +47,12 @@ def atomic(function: F, /) -> F: ...
 
 @overload
 def atomic(
-    *using: str, timeout: float = 30.0, client: Client | None = None, nested: Nested | None = None, id: str | None = None
+    *using: str, timeout: float = 30.0, client: Client | None = None, nested: Nested = "join", id: str | None = None
 ) -> _GeneratorContextManager[Transaction]: ...
 
 
 def atomic(
-    *using: Any, timeout: float = 30.0, client: Client | None = None, nested: Nested | None = None, id: str | None = None
+    *using: Any, timeout: float = 30.0, client: Client | None = None, nested: Nested = "join", id: str | None = None
 ) -> Any:
     """Like Django's `atomic(durable=True)`, for all databases in `using` at once; by default, for `default`. Also a decorator.
 
@@ -75,27 +73,31 @@ def idempotent(
     """Runs a view in `atomic(*using)`, which commits before the response, and at most once for each Idempotency-Key.
 
     The view may be async. It runs again after a conflict, so it must have no other effects. An exception or a status from 400 up rolls
-    back. A repeated request gets the stored response, so put the decorators that check permissions above this one.
+    back. A repeated request gets the stored response, so put the decorators that check permissions above this one. In
+    Django REST framework and django-ninja, put it directly above the function or method.
 
     `owner` takes the request, and returns the id of its user, who then has keys of its own. With None, all share their keys.
     """
     aliases = _aliases(using)
 
-    def respond(view: Callable[..., Any], request: Any, *arguments: object, **options: object) -> Any:
-        own = None
+    def respond(view: Callable[..., Any], call: Call) -> Any:
+        refuse_inside_block("idempotent")
+        request, own = call.request, None
         if request.method not in _SAFE_METHODS:
             if not (key := request.headers.get(KEY_HEADER)):
                 return _response_of(Reply.problem(HTTPStatus.BAD_REQUEST, f"The header {KEY_HEADER} is required."))
             user = owner(request) if owner else None
-            own = own_id(key, user, request.headers, request.method, request.get_full_path(), _content(request))
-        rewind = _rewinder(request)
+            own = own_id(key, user, request.headers, request.method, request.get_full_path(), call.content())
+        call.save()
 
         def work(tx: Transaction) -> Any:
-            rewind()
-            return _keep(tx, completed(view(request, *arguments, **options)))
+            response = call.run(view)
+            if own:
+                call.check_authenticated_first()
+            return _keep(tx, response)
 
         try:
-            return repeat(lambda: _begin(aliases, timeout, client, own, is_request=True), work, client)
+            return repeat(lambda: _begin(aliases, timeout, client, own), work, client)
         except ErrorResponse as error:
             return error.response
         except Error as error:
@@ -103,10 +105,19 @@ def idempotent(
 
     def decorate(view: F) -> F:
         refuse_generator(view)
-        wrapper = _on_database_thread(view, lambda inner: lambda *arguments, **options: respond(inner, *arguments, **options))
+        run = _on_database_thread(view, lambda inner: lambda call: respond(inner, call))
+
+        def blocking(*arguments: object, **options: object) -> Any:
+            return run(call_of(arguments, options))
+
+        async def awaiting(*arguments: object, **options: object) -> Any:
+            return await run(call_of(arguments, options))
+
+        wrapper = functools.wraps(view)(awaiting if iscoroutinefunction(view) else blocking)
+        vars(wrapper)["__signature__"] = resolved_signature(view)
         for alias in aliases:
             wrapper = local.non_atomic_requests(alias)(wrapper)
-        return wrapper
+        return cast(F, wrapper)
 
     return decorate
 
@@ -167,44 +178,6 @@ def _aliases(using: Sequence[str]) -> list[str]:
     return list(dict.fromkeys(using or [db.DEFAULT_DB_ALIAS]))
 
 
-def _uploads(request: Any) -> list[Any]:
-    return [it for _, files in request.FILES.lists() for it in files] if request.content_type == "multipart/form-data" else []
-
-
-def _content(request: Any) -> bytes:
-    """A multipart body has another boundary each time, so its fields stand for it."""
-    if request.method != "POST" or request.content_type != "multipart/form-data":
-        return bytes(request.body)
-    return json.dumps([list(request.POST.lists()), [_describe(it) for it in _uploads(request)]]).encode()
-
-
-def _describe(upload: Any) -> tuple[str, str]:
-    digest = hashlib.sha256()
-    for chunk in upload.chunks():
-        digest.update(chunk)
-    return upload.name, digest.hexdigest()
-
-
-def _rewinder(request: Any) -> Callable[[], None]:
-    """Returns a function that gives the next attempt the body, the files and the session as they are now."""
-    session = getattr(getattr(request, "session", None), "__dict__", {})
-    saved = _copy_session(session)
-
-    def rewind() -> None:
-        session.clear()
-        session.update(_copy_session(saved))
-        for upload in _uploads(request):
-            upload.seek(0)
-        if hasattr(request, "_body"):
-            request._stream = io.BytesIO(request.body)
-
-    return rewind
-
-
-def _copy_session(attributes: dict[str, Any]) -> dict[str, Any]:
-    return {name: copy.deepcopy(value) if name == "_session_cache" else value for name, value in attributes.items()}
-
-
 def _keep(tx: Transaction, response: Any) -> Any:
     """Renders the response before the commit, so that a template which fails rolls back."""
     if response.status_code >= HTTPStatus.BAD_REQUEST:
@@ -232,7 +205,7 @@ def _response_of(reply: Reply) -> Any:
 
 
 def _atomic(
-    aliases: Sequence[str], timeout: float, client: Client | None, nested: Nested | None, id: str | None
+    aliases: Sequence[str], timeout: float, client: Client | None, nested: Nested, id: str | None
 ) -> Iterator[Transaction]:
     if outer := to_join(nested, Transaction):
         with outer._joined(client, id), ExitStack() as stack:
@@ -243,7 +216,7 @@ def _atomic(
             stack.callback(_CURRENT.reset, _CURRENT.set(outer))
             yield outer
         return
-    with _begin(aliases, timeout, client, None if id is None else OwnId(id), is_request=False) as tx:
+    with _begin(aliases, timeout, client, None if id is None else OwnId(id)) as tx:
         yield tx
 
 
@@ -259,11 +232,11 @@ def _idle_connections(aliases: Sequence[str]) -> list[Any]:
     return connections
 
 
-def _begin(aliases: Sequence[str], timeout: float, client: Client | None, own: OwnId | None, *, is_request: bool) -> Block[Transaction]:
+def _begin(aliases: Sequence[str], timeout: float, client: Client | None, own: OwnId | None) -> Block[Transaction]:
     connections, client = _idle_connections(aliases), client or default_client()
     if any(map(test_blocks, connections)):
-        return _running(TestCaseTransaction(client, timeout, aliases[0], own, is_request=is_request), connections)
-    return _running(Transaction(client, timeout, [_resource_of(it) for it in connections], own, is_request=is_request), connections)
+        return _running(TestCaseTransaction(client, timeout, aliases[0], own), connections)
+    return _running(Transaction(client, timeout, [_resource_of(it) for it in connections], own), connections)
 
 
 @block

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::branch::{Branch, Script};
 use super::heartbeat::Heartbeat;
+use super::nesting;
 use super::outcome::{self, Outcome, Summary, ending};
 use super::steps::Steps;
 use super::write::{Key, Message, Write, batches};
@@ -21,10 +22,11 @@ use crate::lock::Lock;
 use crate::request::{ANSWER_TIMEOUT, Failure, Request, Timing};
 
 impl Client {
-    /// Begins a [`Transaction`]. It is independent of any other that this task has open.
+    /// Begins a [`Transaction`], which commits independently of any other.
     ///
     /// # Errors
-    /// [`Error::Refused`] or [`Error::Unavailable`].
+    /// [`Error::Refused`] or [`Error::Unavailable`]. [`Error::Invalid`] in the work of [`Begin::transact`] or [`Begin::once`], unless
+    /// it runs [`outside`](crate::outside).
     pub fn begin(&self) -> Begin {
         Begin { client: self.clone(), timeout: Duration::from_secs(30), id: None, fingerprint: None }
     }
@@ -103,7 +105,11 @@ impl IntoFuture for Begin {
     type IntoFuture = BoxFuture<'static, Result<Transaction>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(tracked(self.client.clone(), self.start()))
+        Box::pin(async move {
+            // Before `tracked`, which may go on in another task.
+            nesting::check_is_outside()?;
+            tracked(self.client.clone(), self.start()).await
+        })
     }
 }
 

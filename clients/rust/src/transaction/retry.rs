@@ -7,6 +7,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use super::nesting;
 use super::open::{Begin, Transaction};
 use super::outcome::ending;
 use crate::client::Client;
@@ -96,8 +97,8 @@ impl Begin {
     ) -> Result<T, Failed<E>> {
         let mut tx = self.await?;
         // The application's error is opaque, but the transaction knows whether one of its steps has failed.
-        let value =
-            work(&mut tx).await.map_err(|error| Failed::after(tx.steps.check().err().as_ref(), error))?;
+        let worked = nesting::inside(work(&mut tx)).await;
+        let value = worked.map_err(|error| Failed::after(tx.steps.check().err().as_ref(), error))?;
         let value = conclude(&mut tx, value)?;
         tx.commit().await?;
         Ok(value)
@@ -157,6 +158,7 @@ impl Client {
     /// outcome. After [`Error::Aborted`], another try needs a new id. [`Error::AlreadyCommitted`] says that the id has
     /// committed, but the cluster has lost that outcome's results.
     pub async fn submit(&self, id: &str, transaction: &Value) -> Result<Value> {
+        nesting::check_is_outside()?;
         let mut body = transaction
             .as_object()
             .ok_or_else(|| Error::invalid("transaction", "it is no JSON object"))?

@@ -319,7 +319,7 @@ func TestJoinedWorkEndsWithTheOuterTransaction(t *testing.T) {
 	client, databases := setUp(t)
 	for expected, failure := range []error{errors.New("swallowed"), nil} {
 		err := client.Transact(ctx, althing.TxOptions{}, func(outer *althing.Tx) error {
-			_ = client.Transact(outer.Context(ctx), althing.TxOptions{Nested: althing.Join}, func(tx *althing.Tx) error {
+			_ = client.Transact(outer.Context(ctx), althing.TxOptions{}, func(tx *althing.Tx) error {
 				mark(tx, databases, "go-joined")
 				return failure
 			})
@@ -329,6 +329,27 @@ func TestJoinedWorkEndsWithTheOuterTransaction(t *testing.T) {
 		check(t, errors.Is(err, failure), err)
 		expectMarks(t, databases, "go-joined", expected)
 	}
+}
+
+func TestWorkThatCannotJoinCommitsAloneOnlyIfItSaysSo(t *testing.T) {
+	client, databases := setUp(t)
+	failure := errors.New("the outer work fails")
+	err := client.Transact(ctx, althing.TxOptions{}, func(outer *althing.Tx) error {
+		inner := outer.Context(ctx)
+		_, began := client.Begin(inner, althing.TxOptions{})
+		_, once := althing.Once(inner, client, althing.TxOptions{ID: "go-inner"}, func(*althing.Tx) (int, error) { return 1, nil })
+		_, submitted := client.Submit(inner, "go-inner", map[string]any{})
+		for _, refusal := range []error{began, once, submitted} {
+			check(t, refusal != nil && strings.Contains(refusal.Error(), "to commit it alone"), refusal)
+		}
+		must(0, client.Transact(inner, althing.TxOptions{Nested: althing.Separate}, func(tx *althing.Tx) error {
+			mark(tx, databases, "go-separate")
+			return nil
+		}))
+		return failure
+	})
+	check(t, errors.Is(err, failure), err)
+	expectMarks(t, databases, "go-separate", 1)
 }
 
 func TestAClientThatHangsLosesItsRowsAndIsToldWhy(t *testing.T) {

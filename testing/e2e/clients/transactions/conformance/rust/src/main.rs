@@ -136,7 +136,8 @@ impl Driver {
                 registration.deregister().await?;
             }
             "transaction" => {
-                let mut tx = self.client.begin().timeout(duration).await?;
+                let mut tx =
+                    althing_client::outside(self.client.begin().timeout(duration).into_future()).await?;
                 println!("began {}", tx.id());
                 self.run(body, lock, Some(&mut tx)).await?;
                 tx.commit().await?;
