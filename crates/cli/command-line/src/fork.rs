@@ -1,10 +1,11 @@
-//! `althing fork`: lists and resumes the work that was open when the cluster went back in time.
+//! `althing fork`: lists and resumes the work that was open when the cluster went back in time, and promotes a restored cluster.
 
 use std::time::{Duration, Instant};
 
 use api_types::fork::{
-    Fork, ForkStatus, PATH, RESUME_PATH, RESUMED_MAX, ResumeAction, ResumeReport, ResumeWork,
+    Fork, ForkStatus, PATH, PROMOTE_PATH, RESUME_PATH, RESUMED_MAX, ResumeAction, ResumeReport, ResumeWork,
 };
+use api_types::history::History;
 use api_types::keyspace::CHANGE_TIMEOUT;
 use clap::{Args, Subcommand};
 use client::Client;
@@ -24,6 +25,8 @@ pub enum ForkCommand {
     List,
     /// Let work in doubt go on; what may have ended either way needs a decision
     Resume(ResumeArgs),
+    /// Say that this restored cluster has taken production's place, and is no drill
+    Promote,
 }
 
 /// `althing fork resume`.
@@ -55,12 +58,20 @@ pub struct ResumeArgs {
 /// The cluster refuses or does not answer, or some of the work is not resumed.
 pub async fn run(client: &Client, command: &ForkCommand) -> Outcome {
     let client = client.with_timeout(CHANGE_TIMEOUT);
-    let status = read_all(&client).await?;
     match command {
-        ForkCommand::List if client.json => output::json(&serde_json::json!(status)),
-        ForkCommand::List => show(&status),
-        ForkCommand::Resume(args) => resume(&client, &status, args).await,
+        ForkCommand::List if client.json => output::json(&serde_json::json!(read_all(&client).await?)),
+        ForkCommand::List => show(&read_all(&client).await?),
+        ForkCommand::Resume(args) => resume(&client, &read_all(&client).await?, args).await,
+        ForkCommand::Promote => promote(&client).await,
     }
+}
+
+async fn promote(client: &Client) -> Outcome {
+    let history: History = client.api_send(Method::POST, PROMOTE_PATH, &()).await?;
+    if client.json {
+        return output::json(&serde_json::json!(history));
+    }
+    output::line("this cluster is no drill: a later restore prefers its backups to its predecessor's")
 }
 
 async fn read_all(client: &Client) -> Result<ForkStatus, Failure> {
@@ -82,6 +93,12 @@ async fn read_all(client: &Client) -> Result<ForkStatus, Failure> {
 fn show(status: &ForkStatus) -> Outcome {
     for fork in status.fork.iter().chain(&status.later_fork) {
         output::line(describe(fork))?;
+    }
+    let last = status.later_fork.as_ref().or(status.fork.as_ref());
+    if last.and_then(|fork| fork.history.as_ref()).is_some_and(|history| history.is_drill) {
+        output::line(
+            "this cluster counts as a drill; if it has taken production's place: althing fork promote",
+        )?;
     }
     for scan in &status.pending_scans {
         let why = scan.error.as_deref().unwrap_or("it has not answered yet");

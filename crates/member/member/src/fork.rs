@@ -98,8 +98,10 @@ impl Forks {
     async fn list_here(self: Arc<Self>, after: String) -> Result<ForkStatus, ApiError> {
         let fork = self.system().await?.fork()?;
         let own = Fork::history_after(fork.clone()).id;
-        let later_fork =
-            self.last_fork().await?.filter(|last| last.history.as_ref().is_some_and(|it| it.id > own));
+        let last = self.last_fork().await?;
+        // `fork promote` changes only the cluster's record, and not the copy in `system`.
+        let fork = fork.map(|fork| last.clone().filter(|last| last.id == fork.id).unwrap_or(fork));
+        let later_fork = last.filter(|last| last.history.as_ref().is_some_and(|it| it.id > own));
         let page = move || {
             // First, so that a scan which ends meanwhile is not missed together with its findings.
             let pending_scans = if fork.is_some() { self.pending_scans()? } else { Vec::new() };

@@ -134,7 +134,7 @@ impl Findings {
                     "another cluster has archived to the same destination ({}), so a lost cluster is restored only if its timeline is named",
                     self.rivals.join(", ")
                 ),
-                "give a drill or a copy another --backup-to, and move its timeline out of this one",
+                "run `althing fork promote` at a restored cluster that has taken production's place; give a drill or a copy another --backup-to, and move its timeline out of this one",
             ));
         }
     }

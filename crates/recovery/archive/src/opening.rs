@@ -82,6 +82,7 @@ impl Archive {
         lock(&self.findings).note_opened(&home);
         let fork = keyspaces.last_fork()?;
         let mut index = (*head.index).clone();
+        index.cluster_id = Some(format!("{:x}", keyspaces.default_store().cluster_id()));
         index.fork = fork.as_ref().map(serde_json::to_value).transpose()?;
         let writer =
             Writer::new(self.now(), writer, index, opening.wall_ms(), settings, timeline.current_key());

@@ -60,6 +60,8 @@ impl Backups {
         }
         Manifest {
             disks: self.cluster.disks(),
+            cluster_id: Some(format!("{:x}", keyspaces.default_store().cluster_id())),
+            is_encrypted: Some(keyspaces.config().encryption.is_some()),
             cluster_version: Some(keyspaces.default_store().version().0),
             ..destination::manifest_of(catalog, keyspaces.default_store().protocol().to_string(), gaps)
         }

@@ -15,6 +15,7 @@ mod any_model;
 mod backups;
 mod credentials;
 mod directory;
+mod drill;
 mod file;
 mod pause;
 mod planted;
@@ -43,6 +44,7 @@ pub fn start(context: &Context, setup: &mut Setup) -> Result<Arc<Cluster>, Failu
     let cluster = Cluster::start(context.host.clone(), context.keyspaces.clone());
     let backups = backups::Backups::start(cluster.clone());
     pause::serve(&cluster);
+    drill::start(&cluster, context.config.backup.is_some(), setup);
     setup.routes.push(repair::start(&cluster));
     setup.add(routes::routes(&backups, context.config.allows_anonymous_backups), backups.clone());
     setup.routes.extend(any_model::routes(context, cluster.clone()));

@@ -131,6 +131,7 @@ impl Source for StoppedMembers {
             Vec::from_iter(gap),
         );
         manifest.history.clone_from(&self.history);
+        manifest.cluster_id = Some(format!("{:x}", self.group_0.survey.cluster));
         manifest.cluster_version = Some(self.group_0.survey.version.0);
         // Their data ended with the processes.
         manifest.keyspaces.retain(|entry| !keyspaces::is_memory_only(&entry.options));

@@ -1,7 +1,7 @@
 //! A restore's requests about keyspaces.
 
 use api_types::backup::manifest::{Entry, Manifest, RESTORE_KEYSPACE_PATH};
-use api_types::fork::{RESTORED_PATH, Restored};
+use api_types::fork::{RESTORED_PATH, Restored, SOURCE_PARAMETER};
 use api_types::keyspace::{CHANGE_TIMEOUT, CreateRequest, KeyspaceInfo, KeyspaceList, PATH, UpdateRequest};
 use api_types::placement::{DrainState, Role};
 use backup_files::format::{InPlace, Verified};
@@ -85,7 +85,10 @@ pub fn record_fork<'a>(
             is_drill: options.is_drill,
             is_resumed: options.resumes_open_work,
         };
-        match client.api_send::<Value>(Method::POST, RESTORED_PATH, &restored).await {
+        // A manifest is not trusted to hold only what a URL may.
+        let source = manifest.cluster_id.as_deref().and_then(|id| u64::from_str_radix(id, 16).ok());
+        let query = source.map(|id| format!("?{SOURCE_PARAMETER}={id:x}")).unwrap_or_default();
+        match client.api_send::<Value>(Method::POST, &format!("{RESTORED_PATH}{query}"), &restored).await {
             // Members of release 0.6.0 record a fork only in `system`, and know no drill.
             Err(ApiFailure::Refused { status: StatusCode::NOT_FOUND, .. }) if !options.is_drill => {
                 if has_system {

@@ -47,7 +47,7 @@ pub struct Options {
     pub recreates_leased_keys: bool,
     /// Whether work that was open goes on at once, and is not held in doubt.
     pub resumes_open_work: bool,
-    /// Whether it is an exercise, whose backups and archive must never pass for those of a successor.
+    /// Whether it is an exercise even if the cluster has the id of the one that was backed up. With another id it always counts as one.
     pub is_drill: bool,
     /// For `--restore-from`: all members restart afterwards, which empties the memory-only keyspaces. And no operator can place a
     /// keyspace first, so one gives up its number of replicas and its leader zone if the cluster cannot provide them.

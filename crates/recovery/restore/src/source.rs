@@ -11,9 +11,7 @@ use encryption::Keyring;
 use futures_util::future::LocalBoxFuture;
 use keyspaces::Model;
 use recovery_core::archive::{Choice, Holding, Preference, When};
-use recovery_core::restore::source::{
-    Pin, is_on_its_way, lacking_timeline, lost_by_repeat, older_backup, restored_from,
-};
+use recovery_core::restore::source::{Pin, is_on_its_way, lacking_timeline, lost_by_repeat, older_backup};
 use report::failure::Failure;
 use timeline::{Fetched, Survey, time};
 
@@ -158,17 +156,6 @@ async fn fetch_choice(
         };
     if *wanted.when == When::Newest {
         fetched.notes.extend(skipped_backups(survey, choice.holding));
-    }
-    // A cluster that restores a part of itself follows its own ancestry, and a named timeline is not in the listing with its parent.
-    let is_inferred = matches!(
-        wanted.history,
-        History::Preferred(Preference::Unique) | History::OfCluster(_, Scope::WholeCluster)
-    );
-    if let Some(parent) = restored_from(&survey.holdings, choice.holding).filter(|_| is_inferred) {
-        let (chosen, parent) = (survey.location_of(choice.holding), survey.location_of(parent));
-        fetched.notes.push(format!(
-            "{chosen} began with a restore. If that was a drill, production's data is in {parent}"
-        ));
     }
     Ok(Moment { fetched, older })
 }

@@ -135,6 +135,7 @@ impl Replayer {
         manifest.keyspaces.retain(|entry| only.is_none_or(|name| name == entry.name));
         manifest.moment_ms = Some(moment.wall_ms);
         manifest.history = crate::survey::history_of(&self.index);
+        manifest.cluster_id.clone_from(&self.index.cluster_id);
         let decisions = OnceCell::new();
         for entry in &mut manifest.keyspaces {
             let (keyspace, path) =

@@ -75,6 +75,11 @@ pub(crate) fn cancel_reshard() -> Operation {
 /// `POST /althing/v1/fork/restored`.
 pub(crate) fn record_restore() -> Operation {
     Operation::new("fork", "recordRestore", "End a restore, and record its fork")
+        .query(
+            api_types::fork::SOURCE_PARAMETER,
+            Schema::STRING,
+            "The `cluster_id` of the backup's manifest. A whole cluster with another id counts as a drill.",
+        )
         .body(Schema::of::<Restored>())
         .response(200, "The history that it has begun.", Schema::of::<History>())
         .error(409, "The cluster is a mirror, or its version is too low for a drill.")

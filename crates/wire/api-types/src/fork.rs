@@ -13,6 +13,10 @@ pub const PATH: &str = "/althing/v1/fork";
 pub const RESUME_PATH: &str = "/althing/v1/fork/resume";
 /// `POST` takes a [`Restored`], and records its fork.
 pub const RESTORED_PATH: &str = "/althing/v1/fork/restored";
+/// Its parameter for the id of the cluster that was backed up. Members of release 0.8.0 would refuse that in the body.
+pub const SOURCE_PARAMETER: &str = "source_cluster_id";
+/// `POST` makes a restored cluster the successor of the one that was backed up.
+pub const PROMOTE_PATH: &str = "/althing/v1/fork/promote";
 /// The most names in one [`ResumeWork`].
 pub const RESUMED_MAX: usize = 100;
 

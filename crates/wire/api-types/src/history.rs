@@ -34,7 +34,7 @@ pub struct History {
     pub log: HistoryId,
     /// Its parent comes first.
     pub ancestors: Vec<Ancestor>,
-    /// Whether it is an exercise, which takes the place of no other history.
+    /// Whether it counts as an exercise, which takes the place of no other cluster's history until it is promoted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_drill: bool,
 }

@@ -18,8 +18,15 @@ use super::undo::{plan, put_and_archive};
 const OUTBOUND: [&str; 1] = ["--allow-outbound=127.0.0.1"];
 
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
-    let parts: [fn(&Althing, &str) -> anyhow::Result<()>; 6] =
-        [three_forks, mirror_of_a_repair, repaired_shard, drill, false_members, restore_through_proxy];
+    let parts: [fn(&Althing, &str) -> anyhow::Result<()>; 7] = [
+        three_forks,
+        mirror_of_a_repair,
+        repaired_shard,
+        drill,
+        restores_in_place,
+        false_members,
+        restore_through_proxy,
+    ];
     parts.into_iter().try_for_each(|part| {
         let scratch = tempfile::tempdir()?;
         part(althing, &scratch.path().join("backups").display().to_string())
@@ -116,14 +123,37 @@ fn drill(althing: &Althing, location: &str) -> anyhow::Result<()> {
     let mut production = start(plan(althing, location)?)?;
     put_and_archive(&production, "owner production")?;
     production.kill(&[0])?;
-    let drill =
-        plan(althing, location)?.with_flags(&["--restore-from", location, "--restore-drill"]).started()?;
+    let drill = plan(althing, location)?.with_flags(&["--restore-from", location]).started()?;
     eventually(|| drill.althing(0).prints("get owner", "production"))?;
     put_and_archive(&drill, "owner drill")?;
-    start(Cluster::plan(althing, 1)?)?
-        .althing(0)
-        .is_refused(&format!("snapshot restore {location}"), "a drill")?;
-    println!("a drill does not supersede a production that has stored nothing since");
+    let (next, restore) = (start(Cluster::plan(althing, 1)?)?, format!("snapshot restore {location}"));
+    next.althing(0).is_refused(&restore, "a drill")?;
+    until_doctor_says(&drill.althing(0), "althing fork promote")?;
+    println!("a restore at other addresses does not supersede a production that has stored nothing since");
+
+    drill.althing(0).run("fork promote")?;
+    put_and_archive(&drill, "owner successor")?;
+    eventually(|| next.althing(0).run(&restore))?;
+    next.althing(0).prints("get owner", "successor")?;
+    println!("it does once it is promoted");
+    Ok(())
+}
+
+fn restores_in_place(althing: &Althing, location: &str) -> anyhow::Result<()> {
+    let mut cluster = start(plan(althing, location)?)?;
+    let restart_empty = |cluster: &mut Cluster, flags: &[&str]| {
+        cluster.kill(&[0])?;
+        fs::remove_dir_all(&cluster.nodes[0].data_dir)?;
+        cluster.nodes[0].flags.extend(flags.iter().map(ToString::to_string));
+        cluster.restart(&[0])
+    };
+    put_and_archive(&cluster, "owner first")?;
+    restart_empty(&mut cluster, &["--restore-from", location])?;
+    put_and_archive(&cluster, "owner second")?;
+    restart_empty(&mut cluster, &["--restore-drill"])?;
+    eventually(|| cluster.althing(0).prints("get owner", "second"))?;
+    cluster.althing(0).mentions("fork list", "counts as a drill")?;
+    println!("a restore at production's addresses succeeds it unattended, unless it is declared a drill");
     Ok(())
 }
 

@@ -25,6 +25,7 @@ fn leftover_time(althing: &Althing, location: &str) -> anyhow::Result<()> {
     first.kill(&[0])?;
     let flags = ["--restore-from", location, "--restore-at", &moment];
     let mut second = plan(althing, location)?.with_flags(&flags).started()?;
+    eventually(|| second.althing(0).run("fork promote"))?;
     put_and_archive(&second, "month june")?;
     second.kill(&[0])?;
 

@@ -224,7 +224,8 @@ impl Operator<'_> {
                     Kind::Drill => self.sites.start(production, 1)?,
                     _ => sites::start_in_place(production, self.members)?,
                 };
-                saved.restore(&new, if kind == Kind::Drill { " --drill" } else { "" })?;
+                saved.restore(&new, "")?;
+                restore::settle_succession(&new, kind == Kind::Drill)?;
                 Ok((Some(new), saved.complete_ms))
             }
             Origin::Standby { reached_ms } => {

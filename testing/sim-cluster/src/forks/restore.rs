@@ -38,6 +38,19 @@ impl Saved {
     }
 }
 
+/// A cluster that was restored beside production counts as a drill, without any flag. A successor is promoted, as the manual says.
+pub fn settle_succession(restored: &Site, is_drill: bool) -> anyhow::Result<()> {
+    if !is_drill {
+        retry(|| restored.admin().run("fork promote"))?;
+    }
+    let said = retry(|| restored.admin().run("fork list"))?;
+    ensure!(
+        said.contains("counts as a drill") == is_drill,
+        "a drill is taken for a successor, or the reverse: {said}"
+    );
+    Ok(())
+}
+
 /// Half of the backups are taken while a member is down.
 pub fn maybe_lose_member(site: &mut Site, rng: &mut Rng) -> anyhow::Result<()> {
     if site.setup.members > 1 && rng.below(2) == 0 {
@@ -49,9 +62,10 @@ pub fn maybe_lose_member(site: &mut Site, rng: &mut Rng) -> anyhow::Result<()> {
 pub fn back_up(site: &Site) -> anyhow::Result<Saved> {
     let save = || {
         let complete_ms = now_ms();
-        let directory = format!("backup-at-{complete_ms}");
-        site.admin().run(&format!("snapshot save --all {directory}{}", key_flag(site)))?;
-        Ok(Saved { arguments: directory, complete_ms })
+        let path = format!("backup-at-{complete_ms}");
+        let layout = if complete_ms.is_multiple_of(4) { " --all" } else { "" };
+        site.admin().run(&format!("snapshot save {path}{layout}{}", key_flag(site)))?;
+        Ok(Saved { arguments: path, complete_ms })
     };
     retry(save).context("there is no backup, although at most one member is down")
 }

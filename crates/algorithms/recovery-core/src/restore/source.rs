@@ -43,24 +43,16 @@ pub fn lost_by_repeat<'a>(holdings: &'a Holdings, chosen: &Holding, pin: Pin) ->
     // A drill that production has outlived holds nothing that would be missed.
     let has_more = |it: &Holding| {
         it.end_ms() > chosen.end_ms()
-            || chosen.is_superseded_by(it)
+            || chosen.is_followed_by(it)
             || (it.name == chosen.name && it.head().is_some())
     };
     let is_repeat = all().any(|it| clusters.contains(&&it.cluster) && has_more(it));
     all().rfind(|it| is_repeat && has_more(it))
 }
 
-/// The history that `chosen` was restored from. Nothing tells a successor from a drill that was not declared and that production has not
-/// outlived, so the operator must be told that there are two.
-pub fn restored_from<'a>(holdings: &'a Holdings, chosen: &Holding) -> Option<&'a Holding> {
-    let Origin { cause: Cause::Restored, parent: Some(parent), .. } = chosen.origin()? else { return None };
-    holdings.all().iter().rfind(|it| it.name == parent.name && it.start_ms().is_some())
-}
-
 /// If a backup was chosen for a time only because the archive lacks that time, the timeline that should have had it.
 pub fn lacking_timeline<'a>(holdings: &'a Holdings, chosen: &Holding, wall_ms: i64) -> Option<&'a Holding> {
-    let is_later =
-        |it: &Holding| it.head().is_some() && !it.is_empty_successor && chosen.is_superseded_by(it);
+    let is_later = |it: &Holding| it.head().is_some() && !it.is_empty_successor && chosen.is_followed_by(it);
     holdings.all().iter().rfind(|it| chosen.head().is_none() && it.begun_ms <= wall_ms && is_later(it))
 }
 
@@ -80,7 +72,7 @@ pub fn older_backup<'a>(holdings: &'a Holdings, chosen: &Holding) -> Option<&'a 
 }
 
 fn succeeds(later: &Holding, earlier: &Holding) -> bool {
-    later.cluster != earlier.cluster && earlier.is_superseded_by(later)
+    later.cluster != earlier.cluster && earlier.is_followed_by(later)
 }
 
 /// Whether the restore of `origin` took what `pin` gives. For an age that is any moment but its parent's last.
@@ -129,10 +121,10 @@ mod tests {
     }
 
     #[test]
-    fn a_timeline_that_began_with_a_restore_names_its_source() {
-        let all = [timeline("a", 0, 50, None), timeline("b", 60, 90, Some((50, 50)))];
-        let holdings = Holdings::new(all.to_vec());
-        assert_eq!(all.map(|it| name(restored_from(&holdings, &it))), ["", "a"]);
+    fn a_successor_that_nobody_has_promoted_is_not_lost_either() {
+        let mut all = [backup("a1", 10), backup("b1", 30)];
+        all[1].is_drill = true;
+        assert_eq!(lost(&all, 0, Pin::Name), "b1");
     }
 
     #[test]

@@ -17,7 +17,7 @@ use serving::routes::{
 use types::NodeId;
 
 use crate::openapi;
-use api_types::fork::{RESTORED_PATH, Restored};
+use api_types::fork::{RESTORED_PATH, Restored, SOURCE_PARAMETER};
 use api_types::keyspace::{
     AddressInfo, CreateRequest, GroupInfo, KeyspaceInfo, KeyspaceList, PATH, UpdateRequest,
 };
@@ -118,7 +118,8 @@ impl KeyspaceRoutes {
     }
 
     async fn record_restore(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
-        let restored: Restored = json::read(request.into_body()).await?;
+        let source = json::query(&request, SOURCE_PARAMETER);
+        let mut restored: Restored = json::read(request.into_body()).await?;
         if self.keyspaces.is_read_only() {
             return Err(ApiError::conflict("this cluster takes no writes, so nothing was restored into it"));
         }
@@ -126,6 +127,13 @@ impl KeyspaceRoutes {
             return Err(ApiError::conflict(
                 "a drill is recorded from cluster version 6; run `althing upgrade finalize`",
             ));
+        }
+        // A cluster's id comes from its first members' addresses and its token. One that has production's id has taken its place.
+        let is_in_place = source == Some(format!("{:x}", self.host.cluster_id()));
+        let is_from_drill = restored.history.as_ref().is_some_and(|history| history.is_drill);
+        // The restore of one keyspace does not change which cluster this is.
+        if self.keyspaces.is_restoring() {
+            restored.is_drill |= !is_in_place || is_from_drill;
         }
         self.keyspaces.finish_restore(&restored).await.map_err(refusal)?;
         Ok(json::ok(&self.keyspaces.history().map_err(refusal)?))

@@ -38,6 +38,12 @@ pub struct Manifest {
     /// The random ids of the members' disks. They tell the cluster from one that was created with the same flags.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub disks: Vec<String>,
+    /// The cluster's id, in hexadecimal. A cluster with the same first members and token has the same. Releases up to 0.8.0 record none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_id: Option<String>,
+    /// In a member's answer: whether it encrypts its data. Never stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub is_encrypted: Option<bool>,
     /// The moment that the backup holds, in milliseconds since 1970. Without it, each keyspace is from a moment of its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moment_ms: Option<i64>,
@@ -120,7 +126,10 @@ impl Manifest {
     /// The contents of its file.
     pub fn to_text(&self) -> String {
         let format = if self.gaps().is_empty() { Manifest::COMPLETE } else { Manifest::PARTIAL };
-        format!("{:#}\n", serde_json::json!(Manifest { format, cut: None, ..self.clone() }))
+        format!(
+            "{:#}\n",
+            serde_json::json!(Manifest { format, cut: None, is_encrypted: None, ..self.clone() })
+        )
     }
 }
 

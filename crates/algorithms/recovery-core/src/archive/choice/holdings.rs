@@ -26,7 +26,7 @@ pub struct Holding {
     pub begun_ms: i64,
     /// Whether its timeline has other heads.
     pub is_split: bool,
-    /// Whether its cluster was restored as an exercise. It then supersedes only other exercises.
+    /// Whether its cluster counts as a drill. It then supersedes only its own earlier parts.
     pub is_drill: bool,
     /// A short name of its cluster; empty if that is not known.
     pub cluster: String,
@@ -245,13 +245,17 @@ impl Holding {
         !matches!(&self.contents, Contents::Backup(backup) if !backup.is_complete)
     }
 
-    /// Whether `later` has taken its place: this one had ended when that one's cluster began, or is an earlier part of that cluster.
+    /// Whether `later` has taken its place. What counts as a drill may be production that nobody has promoted, so one drill does not
+    /// supersede another either.
+    pub(crate) fn is_superseded_by(&self, later: &Holding) -> bool {
+        let is_same_drill = self.is_drill && self.cluster == later.cluster;
+        (!later.is_drill || is_same_drill) && self.is_followed_by(later)
+    }
+
+    /// Whether this one had ended when the cluster of `later` began, or is an earlier part of that cluster.
     ///
     /// Among timelines with an origin no clock decides that.
-    pub(crate) fn is_superseded_by(&self, later: &Holding) -> bool {
-        if later.is_drill && !self.is_drill {
-            return false;
-        }
+    pub(crate) fn is_followed_by(&self, later: &Holding) -> bool {
         if let (Some(head), Some(origin)) = (self.head(), later.origin()) {
             let names = [self.name.clone(), format!("{}@{}", self.name, head.writer)];
             return names

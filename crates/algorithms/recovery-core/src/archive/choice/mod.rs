@@ -178,7 +178,7 @@ impl Holdings {
         // A cluster without a parent follows whatever had ended before it began.
         let has_parent = root.origin().is_some_and(|origin| origin.parent.is_some());
         let mut earlier: Vec<_> =
-            self.all().iter().filter(|it| !has_parent && it.is_superseded_by(root)).collect();
+            self.all().iter().filter(|it| !has_parent && it.is_followed_by(root)).collect();
         if *when == When::Newest {
             if first.until_ms != i64::MAX {
                 return Err(ChoiceError::NotOwn(vec![first.holding]));

@@ -282,6 +282,23 @@ fn a_declared_drill_does_not_supersede_a_production_that_has_stored_nothing_sinc
 }
 
 #[test]
+fn a_drill_supersedes_only_its_own_backups_until_it_is_promoted() {
+    let drill = |name, moment| {
+        let mut holding = backup(name, moment, true);
+        holding.is_drill = true;
+        holding
+    };
+    for (holdings, expected) in [
+        (vec![drill("b1", 20), drill("b2", 30)], "b2"),
+        (vec![drill("b1", 20), drill("c1", 30)], "ambiguous: b1 c1"),
+        (vec![backup("a1", 10, true), drill("b1", 20), drill("b2", 30)], "ambiguous: a1 b2"),
+        (vec![backup("a1", 10, true), drill("b1", 20), backup("b2", 30, true)], "b2"),
+    ] {
+        assert_eq!(choose(&holdings, &When::Newest, &Preference::Unique), expected);
+    }
+}
+
+#[test]
 fn a_drill_does_not_take_the_place_of_a_cluster_that_has_lost_its_timeline() {
     let anew = without_moment("prod-anew", Cause::Lost);
     let drill = new("drill", 21, 60, Some(20), &[("prod", 20)]);

@@ -59,6 +59,9 @@ pub struct Index {
     /// The cluster's last fork, in the form of the API. Only drivers read it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fork: Option<serde_json::Value>,
+    /// The cluster's id, in the form of a backup's manifest. Only drivers read it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_id: Option<String>,
     /// The last changes of writer that led to this index, ascending.
     #[serde(default)]
     pub handovers: Vec<Handover>,
