@@ -79,7 +79,7 @@ pub enum Step {
     Reshard(u64),
     /// A reshard to so many shards is begun, and cancelled unless it is done by then.
     CancelReshard(u64),
-    /// `althing snapshot save --all` saves everything.
+    /// `althing snapshot save` saves everything.
     Backup,
     /// It gets SIGTERM, and is started with the program under test.
     Upgrade,

@@ -55,10 +55,10 @@ pub(crate) async fn cancel_reshard(client: Client, shards: u64) -> anyhow::Resul
     Ok(())
 }
 
-/// Saves every keyspace to a directory that is removed again.
+/// Saves every keyspace to a file that is removed again.
 pub(crate) async fn back_up(client: Client) -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
-    run(client, format!("snapshot save --all {}", directory.path().join("backup").display())).await
+    run(client, format!("snapshot save --plaintext {}", directory.path().join("backup").display())).await
 }
 
 /// The member that lives at `place`, if there is one.

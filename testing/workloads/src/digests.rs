@@ -35,7 +35,7 @@ pub fn compare(cluster: &Cluster) -> anyhow::Result<()> {
             let file = dir.path().join("backup");
             cluster
                 .althing(member)
-                .run(&format!("--keyspace {keyspace} snapshot save {}", file.display()))?;
+                .run(&format!("--keyspace {keyspace} snapshot save --plaintext {}", file.display()))?;
             Ok(std::fs::read(file)?)
         })?;
     }

@@ -2,18 +2,19 @@
 
 mod archive;
 mod restore;
+mod save;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use backup::StoppedMembers;
 use clap::{Args, Subcommand};
 use client::Client;
 use destination::Destination;
 use report::failure::{Failure, Outcome};
-use report::output;
 
 use crate::key_file::KeyFileArg;
 use restore::RestoreArgs;
+use save::SaveArgs;
+pub(crate) use save::refuse_plaintext;
 
 /// `althing import`.
 #[derive(Clone, Debug, Args)]
@@ -32,7 +33,7 @@ pub struct ImportArgs {
 /// What `althing import` and `althing snapshot restore` share.
 #[derive(Clone, Debug, Args)]
 struct CommonArgs {
-    /// A snapshot file, a directory from `snapshot save --all`, s3://BUCKET/PREFIX/NAME, a copy of etcd's member/snap/db, or HOST:PORT of a running cluster;
+    /// What `snapshot save` has written, a snapshot of etcd, s3://BUCKET/PREFIX/NAME, a copy of etcd's member/snap/db, or HOST:PORT of a running cluster;
     /// for a Redis keyspace, an RDB file or redis://[[USER]:PASSWORD@]HOST[:PORT]; for a ZooKeeper keyspace, ZooKeeper's dataDir or snapshot file;
     /// for the registry, consul://HOST[:PORT]
     #[arg(value_name = "SOURCE")]
@@ -50,7 +51,7 @@ struct CommonArgs {
     #[arg(long, value_name = "DIR", conflicts_with = "follow")]
     log_dir: Option<PathBuf>,
     /// Raise revisions, fences and zxids by N, and compact there, so that clients never see them go backwards.
-    /// With 0, a whole backup keeps its revisions and history [default: up to the clock for a restore, 0 for a migration]
+    /// With 0, a whole backup keeps its revisions and history [default: up to the clock for a restore and for Althing's own files, 0 for a migration]
     #[arg(long, value_name = "N", conflicts_with = "follow", value_parser = clap::value_parser!(i64).range(0..=1 << 48))]
     bump_revision: Option<i64>,
     /// Set by `snapshot restore`.
@@ -127,26 +128,11 @@ pub struct Location {
 /// `althing snapshot`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum SnapshotCommand {
-    /// Save a snapshot of a member's data to a file, as `etcdctl snapshot save` does; of a Redis keyspace, an RDB file; of a
-    /// ZooKeeper keyspace, its nodes and sessions; of an eventual keyspace, the keys of all members
-    Save {
-        /// The file to write; with --all or --format zookeeper, a new directory
-        file: PathBuf,
-        /// Save every keyspace, and how it was created
-        #[arg(long)]
-        all: bool,
-        /// Export the keyspace for that system itself, unencrypted: etcd's snapshot, Redis' RDB file or ZooKeeper's dataDir
-        #[arg(long, value_parser = ["etcd", "redis", "zookeeper"], conflicts_with_all = ["all", "data_dir", "encryption_key_file"])]
-        format: Option<String>,
-        /// Read the data directory of a stopped member, not a running cluster; repeat it for several members
-        #[arg(long, value_name = "DIR")]
-        data_dir: Vec<PathBuf>,
-        #[command(flatten)]
-        key_file: KeyFileArg,
-    },
+    /// Save every keyspace to one file, which etcd reads as its snapshot of `default`; or save one --keyspace
+    Save(SaveArgs),
     /// Verify a snapshot file, and show what it holds
     Status {
-        /// The snapshot file, a directory from `save --all`, or s3://BUCKET/PREFIX/NAME
+        /// What `save` has written, a snapshot of etcd, or s3://BUCKET/PREFIX/NAME
         file: PathBuf,
         #[command(flatten)]
         key_file: KeyFileArg,
@@ -187,48 +173,7 @@ pub async fn run_snapshot(client: &Client, command: &SnapshotCommand) -> Outcome
             archive::events(client, location, of_key.as_deref(), *since).await
         }
         SnapshotCommand::Verify { location, newest } => archive::verify(client, location, *newest).await,
-        SnapshotCommand::Save { file, .. } if destination::is_remote(&file.to_string_lossy()) => {
-            Err(Failure::new("snapshot save writes only local files")
-                .next("members write to S3 with --backup-to"))
-        }
-        SnapshotCommand::Save { file, format: Some(format), .. } => match format.as_str() {
-            "zookeeper" => migrate::export_to_zookeeper(client, file).await,
-            model => backup_files::export(migrate::FORMATS, client, file, model).await,
-        },
-        SnapshotCommand::Save { file, all, data_dir, key_file, .. } if !data_dir.is_empty() => {
-            let (keys, parent) = (key_file.keys()?, file.parent().unwrap_or(file));
-            let members = StoppedMembers::open(
-                data_dir,
-                &Path::new(".").join(parent),
-                built_in::models(),
-                keys.clone(),
-            )?;
-            match all {
-                true => {
-                    backup_files::directory::save(migrate::FORMATS, client, &members, file, keys.as_ref())
-                        .await
-                }
-                false => {
-                    backup_files::save_from(migrate::FORMATS, client, &members, file, keys.as_ref()).await
-                }
-            }
-        }
-        SnapshotCommand::Save { file, all, key_file, .. } => {
-            let keys = key_file.keys()?;
-            let saved = match all {
-                true => backup_files::save_all(migrate::FORMATS, client, file, keys.as_ref()).await?,
-                false => backup_files::save(migrate::FORMATS, client, file, keys.as_ref()).await?,
-            };
-            let status = if keys.is_none() { client.try_member_status().await } else { Ok(None) };
-            let status =
-                crate::optional::or_warn(client, status, "whether the member encrypts its data").await;
-            if status.is_some_and(|status| status.is_encrypted) {
-                output::warning(
-                    "the member encrypts its data, but this backup is not encrypted: add --encryption-key-file",
-                );
-            }
-            Ok(saved)
-        }
+        SnapshotCommand::Save(args) => save::run(client, args).await,
         SnapshotCommand::Status { file, key_file } => {
             let downloaded = match file.to_str().filter(|location| destination::is_remote(location)) {
                 Some(location) => Some(Destination::download(location).await?),

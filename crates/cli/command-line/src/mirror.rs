@@ -155,9 +155,10 @@ async fn start(client: &Client, args: &StartArgs) -> Result<MirrorStatus, Failur
             );
         }
         (Err(ApiFailure::Refused { code, message, .. }), Some(directory)) if code == UNSAVED => {
+            let keys = args.key_file.keys()?;
+            crate::import::refuse_plaintext(client, keys.as_ref(), "add --encryption-key-file FILE").await?;
             output::warning(format_args!("{message}; they are saved to {}", directory.display()));
-            backup_files::save_all(migrate::FORMATS, client, directory, args.key_file.keys()?.as_ref())
-                .await?;
+            backup_files::save_all(migrate::FORMATS, client, directory, keys.as_ref()).await?;
             request.is_saved = true;
             send_start(client, &request).await.map_err(failure)?
         }

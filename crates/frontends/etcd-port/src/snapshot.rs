@@ -5,6 +5,7 @@
 //!   lease      id                      its time to live              auth       whether authentication is on
 //!   authUsers  name                    password and roles            authRoles  name: permissions
 //!   althingAuth  auth revision         users and roles as Althing stores them; etcd ignores this bucket
+//!   althingOmitted  name               the cluster's other keyspaces, so that nobody takes `default` for all of it; likewise
 //! ```
 //!
 //! The file is made while it is sent, twice over: first for its length. Nothing is written to a disk.
@@ -20,6 +21,7 @@ use bbolt::{Layout, Row, Writer};
 use etcd_machine::{Backup, EventKind, ImportedChange, NumberedChange, Revision, User};
 use etcd_proto::etcdserverpb as pb;
 use etcd_proto::{authpb, leasepb};
+use keyspaces::{Keyspaces, RELAY};
 use prost::Message;
 use sha2::{Digest, Sha256};
 use storage::EngineError;
@@ -49,9 +51,13 @@ pub(crate) async fn snapshot(
 ) -> Result<ReceiverStream<Result<pb::SnapshotResponse, Status>>, Status> {
     let backup = context.reader_by(&call.caller).backup().map_err(errors::of_read)?;
     let header = context.header(backup.revision());
+    let omitted = match (&context.other, &context.config.keyspaces) {
+        (None, Some(keyspaces)) => other_keyspaces(keyspaces),
+        _ => Vec::new(),
+    };
     let (parts, output) = mpsc::channel(2);
     let (metrics, started) = (context.metrics.clone(), Instant::now());
-    serving::spawn_blocking(move || match send(&backup, header, &parts) {
+    serving::spawn_blocking(move || match send(&backup, &omitted, header, &parts) {
         Ok(()) => metrics.snapshots.record(started.elapsed()),
         Err(Interruption::Gone) => {}
         Err(Interruption::Engine(error)) => {
@@ -60,6 +66,13 @@ pub(crate) async fn snapshot(
         }
     });
     Ok(ReceiverStream::new(output))
+}
+
+/// Those that a backup of the whole cluster would hold.
+fn other_keyspaces(keyspaces: &Keyspaces) -> Vec<String> {
+    let catalog = keyspaces.catalog();
+    let saved = catalog.keyspaces().iter().filter(|keyspace| keyspace.is_ready() && keyspace.model != RELAY);
+    saved.map(|keyspace| keyspace.name.clone()).collect()
 }
 
 /// Why a snapshot ended early.
@@ -87,24 +100,29 @@ impl From<io::Error> for Interruption {
 /// # Errors
 /// The state cannot be read, or `out` not written.
 pub fn write_snapshot(backup: &Backup, out: impl Write) -> io::Result<()> {
-    let layout = write(backup, Writer::new(io::sink(), Layout::default())?);
-    match layout.and_then(|layout| write(backup, Writer::new(out, layout)?)) {
+    let layout = write(backup, &[], Writer::new(io::sink(), Layout::default())?);
+    match layout.and_then(|layout| write(backup, &[], Writer::new(out, layout)?)) {
         Ok(_) => Ok(()),
         Err(Interruption::Engine(error)) => Err(io::Error::other(error)),
         Err(Interruption::Gone) => Err(io::ErrorKind::BrokenPipe.into()),
     }
 }
 
-fn send(backup: &Backup, header: pb::ResponseHeader, parts: &Parts) -> Result<(), Interruption> {
-    let layout = write(backup, Writer::new(io::sink(), Layout::default())?)?;
+fn send(
+    backup: &Backup,
+    omitted: &[String],
+    header: pb::ResponseHeader,
+    parts: &Parts,
+) -> Result<(), Interruption> {
+    let layout = write(backup, omitted, Writer::new(io::sink(), Layout::default())?)?;
     let mut output =
         Output { header, parts, left: layout.file_len(), part: Vec::new(), digest: Sha256::new() };
-    write(backup, Writer::new(&mut output, layout)?)?;
+    write(backup, omitted, Writer::new(&mut output, layout)?)?;
     output.finish()?;
     Ok(())
 }
 
-fn write<W: Write>(backup: &Backup, mut file: Writer<W>) -> Result<Layout, Interruption> {
+fn write<W: Write>(backup: &Backup, omitted: &[String], mut file: Writer<W>) -> Result<Layout, Interruption> {
     let sorted = |mut rows: Vec<Row>| {
         rows.cold_sort();
         rows.into_iter().map(Ok::<_, Interruption>)
@@ -134,7 +152,13 @@ fn write<W: Write>(backup: &Backup, mut file: Writer<W>) -> Result<Layout, Inter
             ["finishedCompactRev", "scheduledCompactRev"].map(|key| (key.into(), revision(compacted, 0)))
         });
     file.bucket("meta", sorted(compacted.collect()))?;
-    // Who takes part is said anew when a cluster is made from the file.
+    if !omitted.is_empty() {
+        file.bucket(
+            "althingOmitted",
+            sorted(omitted.iter().map(|name| (name.clone().into(), Vec::new())).collect()),
+        )?;
+    }
+    // Who takes part is said anew when a cluster is made from the file. etcd's own files list members, which tells them from ours.
     for empty in ["alarm", "cluster", "members", "members_removed"] {
         file.bucket(empty, sorted(Vec::new()))?;
     }

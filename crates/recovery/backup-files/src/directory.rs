@@ -36,11 +36,15 @@ pub fn is_backup(path: &Path) -> bool {
 
 /// Refuses to save or restore one keyspace only.
 pub fn check_all_keyspaces(client: &Client) -> Result<(), Failure> {
-    let refusal = || Failure::new("a backup directory holds all keyspaces").next("omit --keyspace");
+    let refusal = || {
+        Failure::new("this backup is of the whole cluster")
+            .next("omit --keyspace; `althing snapshot restore --keyspace NAME` takes one keyspace out of it")
+    };
     client.keyspace().map_or(Ok(()), |_| Err(refusal()))
 }
 
-pub(super) fn check_new(client: &Client, directory: &Path) -> Result<(), Failure> {
+/// Refuses a name that is taken, and a client that names a keyspace.
+pub fn check_new(client: &Client, directory: &Path) -> Result<(), Failure> {
     if directory.exists() {
         return Err(
             Failure::new(format_args!("{} exists already", directory.display())).next("name a new directory")
@@ -63,21 +67,8 @@ pub fn save<'a>(
     Box::pin(async move {
         check_new(client, directory)?;
         let (cannot, parent) = (|error| unwritable(directory, &error), parent(directory));
-        let (unfinished, mut manifest) = (tempfile::tempdir_in(parent).map_err(cannot)?, from.manifest());
-        let mut files = Files::new();
-        for entry in &mut manifest.keyspaces {
-            let saved = async {
-                let (export, path) = (from.export(entry).await?, unfinished.path().join(file_name(entry)?));
-                let gaps = export.as_ref().map(|export| export.gaps.clone()).unwrap_or_default();
-                files.push((entry.clone(), source::save(formats, client, entry, export, &path, keys).await?));
-                Ok(gaps)
-            };
-            let saved = saved.await.map_err(|failure: Failure| failure.what().to_owned());
-            entry.record(saved);
-        }
-        if files.is_empty() {
-            return Err(Failure::new(manifest.gaps().join("\n")));
-        }
+        let unfinished = tempfile::tempdir_in(parent).map_err(cannot)?;
+        let (manifest, files) = save_files(formats, client, from, unfinished.path(), keys).await?;
         let mut file = File::create(unfinished.path().join(Manifest::FILE)).map_err(cannot)?;
         let text = destination::sealed_text(&manifest, keys);
         file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(cannot)?;
@@ -87,6 +78,31 @@ pub fn save<'a>(
             .map_err(cannot)?;
         report(client, &manifest, &files, "the backup was saved, but is partial")
     })
+}
+
+/// Writes and verifies the file of every keyspace that can be read. The manifest names the others, and is not written yet.
+pub(crate) async fn save_files(
+    formats: Formats,
+    client: &Client,
+    from: &dyn Source,
+    directory: &Path,
+    keys: Option<&Keyring>,
+) -> Result<(Manifest, Files), Failure> {
+    let (mut manifest, mut files) = (from.manifest(), Files::new());
+    for entry in &mut manifest.keyspaces {
+        let saved = async {
+            let (export, path) = (from.export(entry).await?, directory.join(file_name(entry)?));
+            let gaps = export.as_ref().map(|export| export.gaps.clone()).unwrap_or_default();
+            files.push((entry.clone(), source::save(formats, client, entry, export, &path, keys).await?));
+            Ok(gaps)
+        };
+        let saved = saved.await.map_err(|failure: Failure| failure.what().to_owned());
+        entry.record(saved);
+    }
+    if files.is_empty() {
+        return Err(Failure::new(manifest.gaps().join("\n")));
+    }
+    Ok((manifest, files))
 }
 
 /// Verifies every file of a backup.

@@ -86,6 +86,11 @@ pub trait BackupFile {
     /// Says what it holds. `what` heads the line for people; JSON names the `keyspace` of a backup that has several.
     fn report(&self, client: &Client, what: &str, keyspace: Option<&str>) -> Outcome;
 
+    /// The same without users and roles, which the restore of one keyspace leaves alone.
+    fn report_data(&self, client: &Client, what: &str, keyspace: Option<&str>) -> Outcome {
+        self.report(client, what, keyspace)
+    }
+
     /// Refuses the client's keyspace unless it is empty.
     async fn check_target(&self, client: &Client) -> Result<(), Failure>;
 

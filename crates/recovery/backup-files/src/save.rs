@@ -1,22 +1,90 @@
 //! Saves one keyspace or all.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use client::{Cause, Client};
-use destination::Source;
+use destination::{Source, file_name};
 use encryption::Keyring;
 use futures_util::future::LocalBoxFuture;
 use keyspaces::DEFAULT;
 use report::failure::{Failure, Outcome};
 use report::output;
 
-use crate::directory;
+use crate::file::{parent, replace, unwritable};
 use crate::format::Formats;
 use crate::source::{self, Cluster};
+use crate::{bundle, directory};
 
 /// For a question whose answer only adds a warning.
 const HINT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Saves every keyspace of a running cluster to one file.
+///
+/// # Errors
+/// As for [`save_bundle_from`], or the cluster refuses or does not answer.
+pub fn save_bundle<'a>(
+    formats: Formats,
+    client: &'a Client,
+    path: &'a Path,
+    keys: Option<&'a Keyring>,
+) -> LocalBoxFuture<'a, Outcome> {
+    Box::pin(async move {
+        match Cluster::open(client).await {
+            Ok(cluster) => {
+                save_bundle_from(formats, client, &cluster.at_one_moment().await?, path, keys).await
+            }
+            Err(failure) if !is_etcd(client).await => Err(failure),
+            Err(_) => save(formats, client, path, keys).await,
+        }
+    })
+}
+
+/// Saves every keyspace of `from` that can be read to one file. A partial file does not replace an older one, and gets the suffix
+/// `.partial` instead.
+///
+/// # Errors
+/// No keyspace can be read, the file cannot be written, or the file that was written is partial.
+pub fn save_bundle_from<'a>(
+    formats: Formats,
+    client: &'a Client,
+    from: &'a dyn Source,
+    path: &'a Path,
+    keys: Option<&'a Keyring>,
+) -> LocalBoxFuture<'a, Outcome> {
+    Box::pin(async move {
+        let scratch = destination::private_directory(parent(path))?;
+        let (manifest, files) = directory::save_files(formats, client, from, scratch.path(), keys).await?;
+        let names = files.iter().map(|(entry, _)| file_name(entry)).collect::<Result<Vec<_>, _>>()?;
+        let (path, text) = (sparing_older(path, &manifest.gaps()), destination::sealed_text(&manifest, keys));
+        replace(&path, async |file| {
+            bundle::pack(scratch.path(), &names, &text, file.as_file_mut(), keys)
+                .map_err(|error| unwritable(&path, &error))
+        })
+        .await?;
+        directory::report(client, &manifest, &files, &format!("{} was saved, but is partial", path.display()))
+    })
+}
+
+/// Whether the member that would give a backup encrypts its data. That needs no quorum.
+///
+/// # Errors
+/// The cluster refuses or does not answer.
+pub fn is_encrypted(client: &Client) -> LocalBoxFuture<'_, Result<bool, Failure>> {
+    Box::pin(async move {
+        let stated = match Cluster::find(client).await {
+            Ok(cluster) => cluster.and_then(|cluster| cluster.manifest().is_encrypted),
+            Err(failure) if !is_etcd(client).await => return Err(failure),
+            Err(_) => return Ok(false),
+        };
+        if let Some(is_encrypted) = stated {
+            return Ok(is_encrypted);
+        }
+        // Members of release 0.8.0 say it only in their status.
+        let status = client.in_keyspace(DEFAULT).try_member_status().await?;
+        Ok(status.is_some_and(|status| status.is_encrypted))
+    })
+}
 
 /// Saves every keyspace of a running cluster to a new directory.
 ///
@@ -57,11 +125,9 @@ pub fn save_from<'a>(
         let entry = from.manifest().keyspaces.into_iter().find(|entry| entry.name == name);
         let mut entry =
             entry.ok_or_else(|| Failure::new(format_args!("keyspace {name:?} does not exist")))?;
-        let (export, mut path) = (from.export(&entry).await?, path.to_owned());
+        let export = from.export(&entry).await?;
         entry.gaps = export.as_ref().map(|export| export.gaps.clone()).unwrap_or_default();
-        if !entry.gaps.is_empty() && path.exists() {
-            path.as_mut_os_string().push(".partial");
-        }
+        let path = sparing_older(path, &entry.gaps);
         source::save(formats, client, &entry, export, &path, keys).await?.report(
             client,
             &path.display().to_string(),
@@ -85,7 +151,14 @@ pub fn save<'a>(
     path: &'a Path,
     keys: Option<&'a Keyring>,
 ) -> LocalBoxFuture<'a, Outcome> {
-    Box::pin(async move { save_keyspace(formats, client, path, keys, Purpose::Backup).await })
+    Box::pin(async move {
+        if let Some(cluster) = exporting_cluster(client).await? {
+            return save_from(formats, client, &cluster, path, keys).await;
+        }
+        let file = formats.of_keyspace(client).await?.save(client, path, keys).await?;
+        warn_without_quorum(client).await;
+        file.report(client, &path.display().to_string(), None)
+    })
 }
 
 /// Saves the client's keyspace for the system that its `model` is named after, which reads neither encrypted files nor other keyspaces.
@@ -104,31 +177,22 @@ pub fn export<'a>(
             return Err(Failure::new(format_args!("keyspace {name} does not have the model {model}"))
                 .next("name another with --keyspace; `althing keyspace list` shows their models"));
         }
-        save_keyspace(formats, client, path, None, Purpose::Export).await
+        save(formats, client, path, None).await
     })
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Purpose {
-    Backup,
-    Export,
+/// etcd has no keyspaces and no keys for its data, and names no consensus protocol.
+async fn is_etcd(client: &Client) -> bool {
+    client.status().await.is_ok_and(|server| server.consensus.is_empty())
 }
 
-async fn save_keyspace(
-    formats: Formats,
-    client: &Client,
-    path: &Path,
-    keys: Option<&Keyring>,
-    purpose: Purpose,
-) -> Outcome {
-    if let Some(cluster) = exporting_cluster(client).await? {
-        return save_from(formats, client, &cluster, path, keys).await;
+/// The name of a file with these `gaps`.
+fn sparing_older(path: &Path, gaps: &[String]) -> PathBuf {
+    let mut path = path.to_owned();
+    if !gaps.is_empty() && path.exists() {
+        path.as_mut_os_string().push(".partial");
     }
-    let file = formats.of_keyspace(client).await?.save(client, path, keys).await?;
-    if client.keyspace().is_none() {
-        warn_of_omissions(client, purpose).await;
-    }
-    file.report(client, &path.display().to_string(), None)
+    path
 }
 
 /// `None` if the keyspace is saved by its model's own API. For `default` that is etcd's, as with `etcdctl`, unless the login needs a
@@ -147,20 +211,16 @@ async fn exporting_cluster(client: &Client) -> Result<Option<Cluster>, Failure> 
 }
 
 /// For a file of `default` that etcd's API has given.
-async fn warn_of_omissions(client: &Client, purpose: Purpose) {
+async fn warn_without_quorum(client: &Client) {
     let cluster = match tokio::time::timeout(HINT_TIMEOUT, Cluster::open(client)).await {
         Ok(Ok(cluster)) => cluster,
         // etcd lists no keyspaces.
         Ok(Err(_)) => return,
         Err(_) => {
-            return output::warning("the member has not said whether it has a quorum, or other keyspaces");
+            return output::warning("the member has not said whether it has a quorum");
         }
     };
-    let manifest = cluster.manifest();
-    if !manifest.gaps().is_empty() {
+    if !cluster.manifest().gaps().is_empty() {
         output::warning("this file may lack writes: the member has no quorum, or a restore is unfinished");
-    }
-    if purpose == Purpose::Backup && manifest.keyspaces.len() > 1 {
-        output::warning("this file holds one keyspace, and the cluster has several: --all saves them all");
     }
 }

@@ -42,8 +42,18 @@ pub struct Prepared<'a> {
 impl Chosen<'_> {
     /// A backup directory or file that was named.
     pub fn named(path: &str) -> Chosen<'_> {
-        let directory = Path::new(path);
-        Chosen { directory, origin: path, moment_ms: moment_of(directory), older: None }
+        Chosen::copy_of(path, Path::new(path))
+    }
+
+    /// The `directory` into which the backup at `origin` was unpacked or downloaded.
+    pub fn copy_of<'a>(origin: &'a str, directory: &'a Path) -> Chosen<'a> {
+        let moment_ms = recorded_moment(directory).or_else(|| written(Path::new(origin)));
+        Chosen {
+            directory,
+            origin,
+            moment_ms: moment_ms.unwrap_or_else(|| moment_of(directory)),
+            older: None,
+        }
     }
 
     /// Verifies all keyspaces, or `only` one.
@@ -67,13 +77,7 @@ impl<'a> Prepared<'a> {
     /// A file is missing or damaged, or a key is wrong. No repeat mends that.
     pub fn verify(chosen: &'a Chosen<'a>, options: &'a Options) -> Result<Prepared<'a>, Failure> {
         let (manifest, files) = chosen.read(None, options)?;
-        let unless_emptied = |(entry, file): (Entry, Verified)| -> (Entry, Verified) {
-            match options.is_first_start && keyspaces::is_memory_only(&entry.options) {
-                true => (entry, Box::new(Unfilled { file, origin: chosen.origin.to_owned() })),
-                false => (entry, file),
-            }
-        };
-        Ok(Prepared { chosen, options, manifest, files: files.into_iter().map(unless_emptied).collect() })
+        Ok(Prepared { chosen, options, manifest, files })
     }
 
     /// Restores them into an empty cluster, with revisions above all that clients can have seen.
@@ -81,54 +85,51 @@ impl<'a> Prepared<'a> {
     /// # Errors
     /// The cluster is not empty, or it refuses something; or the backup that was restored is partial.
     pub fn restore(self, client: &'a Client) -> LocalBoxFuture<'a, Outcome> {
-        let Prepared { chosen, options, manifest, mut files } = self;
-        Box::pin(async move {
-            for (entry, _) in files.iter_mut().filter(|_| options.is_first_start) {
-                if catalog::unmet_placement(client, entry).await?.is_some() {
-                    output::warning(format_args!(
-                        "keyspace {} cannot be placed as it was, so every member hosts it",
-                        entry.name
-                    ));
-                    (entry.replicas, entry.leader_zone) = (None, None);
-                }
+        // A second replay gives the same data, but not the same bytes.
+        let name = self.chosen.origin.rsplit('/').next().unwrap_or_default();
+        let (fingerprint, bumps) =
+            (format!("{name}@{}", self.chosen.moment_ms), self.chosen.bumps(self.options));
+        Box::pin(self.restore_as(client, fingerprint, bumps))
+    }
+
+    async fn restore_as(self, client: &Client, fingerprint: String, bumps: Bumps) -> Outcome {
+        let Prepared { chosen, options, manifest, files } = self;
+        let unless_emptied = |(entry, file): (Entry, Verified)| -> (Entry, Verified) {
+            match options.is_first_start && keyspaces::is_memory_only(&entry.options) {
+                true => (entry, Box::new(Unfilled { file, origin: chosen.origin.to_owned() })),
+                false => (entry, file),
             }
-            // A second replay gives the same data, but not the same bytes.
-            let name = chosen.origin.rsplit('/').next().unwrap_or_default();
-            restore_files(
-                client,
-                (Some(&manifest), &files),
-                &format!("{name}@{}", chosen.moment_ms),
-                chosen.bumps(options),
-                options,
-            )
-            .await?;
-            directory::report(client, &manifest, &files, PARTIAL)
-        })
+        };
+        let mut files: Files = files.into_iter().map(unless_emptied).collect();
+        for (entry, _) in files.iter_mut().filter(|_| options.is_first_start) {
+            if catalog::unmet_placement(client, entry).await?.is_some() {
+                output::warning(format_args!(
+                    "keyspace {} cannot be placed as it was, so every member hosts it",
+                    entry.name
+                ));
+                (entry.replicas, entry.leader_zone) = (None, None);
+            }
+        }
+        restore_files(client, (Some(&manifest), &files), &fingerprint, bumps, options).await?;
+        directory::report(client, &manifest, &files, PARTIAL)
     }
 }
 
-/// Restores a backup directory into an empty cluster.
+/// Restores a backup directory that was named into an empty cluster.
 ///
 /// # Errors
 /// As for [`Prepared::verify`] and [`Prepared::restore`].
 pub fn restore_directory<'a>(
     client: &'a Client,
-    path: &'a Path,
+    chosen: &'a Chosen<'a>,
     options: &'a Options,
 ) -> LocalBoxFuture<'a, Outcome> {
     Box::pin(async move {
         directory::check_all_keyspaces(client)?;
-        let (manifest, files) = directory::read(options.formats, path, options.keys.as_ref(), None)?;
-        let fingerprint = directory::fingerprint(path, &files, options.keys.as_ref())?;
-        restore_files(
-            client,
-            (Some(&manifest), &files),
-            &fingerprint,
-            bumps_of_backup(path, options),
-            options,
-        )
-        .await?;
-        directory::report(client, &manifest, &files, PARTIAL)
+        let prepared = Prepared::verify(chosen, options)?;
+        let fingerprint = directory::fingerprint(chosen.directory, &prepared.files, options.keys.as_ref())?;
+        let bumps = options.bump_revision.map_or_else(|| chosen.bumps(options), Bumps::Given);
+        prepared.restore_as(client, fingerprint, bumps).await
     })
 }
 
@@ -154,10 +155,16 @@ pub fn bump_of(bumps: Bumps) -> Bump {
 
 /// The moment in a backup's manifest, or else the time at which the backup was written.
 fn moment_of(path: &Path) -> i64 {
-    let text = report::input::read_text_file(&path.join(Manifest::FILE), MANIFEST_BYTES_MAX).ok();
-    let recorded = text.and_then(|text| serde_json::from_str::<Manifest>(&text).ok()?.moment_ms);
-    let written = path.metadata().and_then(|found| found.modified()).map_or(0, millis);
-    recorded.unwrap_or(written)
+    recorded_moment(path).or_else(|| written(path)).unwrap_or(0)
+}
+
+fn recorded_moment(directory: &Path) -> Option<i64> {
+    let text = report::input::read_text_file(&directory.join(Manifest::FILE), MANIFEST_BYTES_MAX).ok()?;
+    serde_json::from_str::<Manifest>(&text).ok()?.moment_ms
+}
+
+fn written(path: &Path) -> Option<i64> {
+    path.metadata().and_then(|found| found.modified()).ok().map(millis)
 }
 
 /// Adds the backup to try next to the failure of reading one.

@@ -62,7 +62,7 @@ pub fn restore_keyspace<'a>(
             driver.carry_out(step).await.inspect_err(|_| driver.warn_if_begun())?;
         }
         let Driver { entry, file, .. } = driver;
-        file.report(client, &format!("restored {}", entry.name), Some(&entry.name))?;
+        file.report_data(client, &format!("restored {}", entry.name), Some(&entry.name))?;
         directory::conclude(client, "the keyspace was restored, but is partial", &entry.named_gaps())
     })
 }

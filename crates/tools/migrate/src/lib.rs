@@ -14,9 +14,10 @@ mod target;
 mod znode_image;
 mod zookeeper;
 
-pub use self::zookeeper::{ZookeeperConfig, export as export_to_zookeeper};
+pub use self::zookeeper::{ZookeeperConfig, export as export_to_zookeeper, is_source as is_zookeeper_source};
 pub use consul::{Consul, ConsulNode, is_url as is_consul_url, read_catalog};
 pub use endpoint::Endpoint;
+pub use etcd::restore_snapshot;
 pub use rdb::{
     Connection as RedisConnection, NO_DATABASE as NO_REDIS_DATABASE,
     PROBED_DATABASES_MAX as REDIS_PROBED_DATABASES_MAX, RedisConfig, RedisPlan, RedisUser,
@@ -31,6 +32,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use backup_files::bundle::Bundle;
 use backup_files::format::{Formats, Restore};
 use backup_files::{EventualFormat, GenericFormat, directory};
 use client::Client;
@@ -39,7 +41,7 @@ use encryption::Keyring;
 use futures_util::future::LocalBoxFuture;
 use recovery_core::restore::Bumps;
 use report::failure::{Failure, Outcome};
-use restore::restore_directory;
+use restore::{Chosen, restore_directory};
 
 /// The formats that ship. That of eventual keyspaces comes first, because those answer without a quorum.
 /// etcd's files have no magic bytes, so that format comes last and takes whatever is left.
@@ -73,7 +75,7 @@ pub struct ImportOptions {
     pub keys: Option<Keyring>,
     /// Added to the revisions and zxids of a backup, so that they exceed all that clients have seen since.
     pub bump_revision: Option<i64>,
-    /// Whether a file is a backup, whose revisions rise even without `bump_revision`. A backup directory's always do.
+    /// Whether a file of etcd's is a backup, whose revisions rise even without `bump_revision`. Those of our own files always do.
     pub is_restore: bool,
     /// As [`restore::Options::resumes_open_work`].
     pub resumes_open_work: bool,
@@ -82,8 +84,9 @@ pub struct ImportOptions {
 }
 
 impl ImportOptions {
-    fn bumps(&self, source: &Path) -> Bumps {
-        match self.is_restore && source.is_file() {
+    /// `is_own` says that Althing has written `source`, so that clients may hold later fencing tokens.
+    fn bumps(&self, source: &Path, is_own: bool) -> Bumps {
+        match (self.is_restore || is_own) && source.is_file() {
             true => restore::bumps_of_backup(source, &self.of_restore()),
             false => Bumps::Given(self.bump_revision.unwrap_or(0)),
         }
@@ -110,7 +113,14 @@ pub fn status(client: &Client, path: &Path, keys: Option<&Keyring>) -> Outcome {
     if zookeeper::is_source(path) {
         return zookeeper::status(client, path);
     }
-    FORMATS.of_file(path, keys)?.read(path, keys)?.report(client, &path.display().to_string(), None)
+    if let Some(bundle) = Bundle::open(path, keys)? {
+        return directory::status(FORMATS, client, bundle.unpack(None)?.path(), keys);
+    }
+    let format = FORMATS.of_file(path, keys)?;
+    if format.model() == Some(keyspaces::ETCD) {
+        return etcd::status(client, path, keys);
+    }
+    format.read(path, keys)?.report(client, &path.display().to_string(), None)
 }
 
 /// Imports a file, a directory or a running server, and says what that was.
@@ -133,15 +143,20 @@ pub fn import<'a>(
             return consul::import(client, source, options).await;
         }
         if destination::is_remote(source) && !options.follow {
-            return restore_directory(
-                client,
-                Destination::download(source).await?.path(),
-                &options.of_restore(),
-            )
-            .await;
+            let copy = Destination::download(source).await?;
+            return restore_directory(client, &Chosen::copy_of(source, copy.path()), &options.of_restore())
+                .await;
         }
         if directory::is_backup(path) && !options.follow {
-            return restore_directory(client, path, &options.of_restore()).await;
+            return restore_directory(client, &Chosen::named(source), &options.of_restore()).await;
+        }
+        // A bundle with only `default` is a snapshot like any other, which may go into a keyspace of any name.
+        let is_whole = |bundle: &Bundle<'_>| client.keyspace().is_none() || !bundle.has_only_default();
+        if let Some(bundle) = Bundle::open(path, keys)?.filter(|bundle| is_whole(bundle) && !options.follow) {
+            directory::check_all_keyspaces(client)?;
+            let copy = bundle.unpack(None)?;
+            return restore_directory(client, &Chosen::copy_of(source, copy.path()), &options.of_restore())
+                .await;
         }
         let format = FORMATS.of_file(path, keys)?;
         let is_zookeeper = options.log_dir.is_some() || zookeeper::is_source(path);
@@ -165,7 +180,7 @@ pub fn import<'a>(
             rdb::import_files(client, &[path], keys).await
         } else {
             let file = format.read(path, keys)?;
-            let bump = restore::bump_of(options.bumps(path));
+            let bump = restore::bump_of(options.bumps(path, true));
             file.restore(client, Restore { resumes: false, bump }).await?;
             file.report(client, "imported", None)
         }

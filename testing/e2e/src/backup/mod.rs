@@ -3,6 +3,7 @@
 mod archive;
 mod claims;
 mod data;
+mod everything;
 mod forks;
 mod histories;
 mod identity;
@@ -26,7 +27,7 @@ use cluster::{Client, items};
 #[derive(Debug, clap::Args)]
 pub struct BackupOptions {
     /// What to run
-    #[arg(value_enum, default_values = ["outages", "restore", "claims", "limits", "repair", "schedule", "undo", "archive", "histories", "replacement"])]
+    #[arg(value_enum, default_values = ["everything", "outages", "restore", "claims", "limits", "repair", "schedule", "undo", "archive", "histories", "replacement"])]
     parts: Vec<Part>,
     /// The keys of each model in `replacement`
     #[arg(long, default_value_t = 20_000)]
@@ -38,6 +39,8 @@ pub struct BackupOptions {
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 enum Part {
+    /// Without any optional flag, the data of every service comes back after all disks are lost.
+    Everything,
     /// Backups with a member down, from a survivor and from stopped directories; then `repair-quorum`.
     Outages,
     /// A restore that is killed is locked, and resumes; revisions rise.
@@ -58,7 +61,7 @@ enum Part {
     Archive,
     /// The archive with lost files, an empty mount point, a copied disk, and a keyspace whose name is used again.
     Histories,
-    /// Fences and backups through three forks, mirrors of repaired sources, a declared drill, and clones of members.
+    /// Fences and backups through three forks, mirrors of repaired sources, drills and their promotion, and clones of members.
     Identity,
     /// A `--restore-at` from an earlier restore, a damaged newest backup, and the keyspace of an interrupted `--replace`.
     Leftovers,
@@ -78,6 +81,7 @@ enum Part {
 /// A claim does not hold.
 pub fn run(althing: &Althing, options: &BackupOptions) -> anyhow::Result<()> {
     options.parts.iter().try_for_each(|part| match part {
+        Part::Everything => everything::run(althing),
         Part::Outages => outages::run(althing),
         Part::Restore => restore::run(althing),
         Part::Claims => claims::run(althing),

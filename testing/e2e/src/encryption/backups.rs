@@ -9,17 +9,23 @@ use super::front_ends::Written;
 use super::members::Members;
 use super::search::Files;
 
-/// Saves every keyspace twice through `member`. Only the backup without a key may hold markers.
+/// Saves every keyspace through `member`. Only the backup without a key may hold markers.
 pub fn save(members: &Members, member: usize, written: &Written) -> anyhow::Result<()> {
     let client = &members.ports[member].althing;
     let [plain, encrypted] = ["plain", "encrypted"].map(|name| members.cluster.dir().join(name));
-    eventually(|| client.run(&format!("snapshot save --all {}", plain.display())))?;
+    eventually(|| client.is_refused(&format!("snapshot save --all {}", plain.display()), "--plaintext"))?;
+    eventually(|| client.run(&format!("snapshot save --all {} --plaintext", plain.display())))?;
     Files::read(&plain)?.show("", &written.markers())?;
     let key = members.key_flag("k")?;
     eventually(|| client.run(&format!("snapshot save --all {} {key}", encrypted.display())))?;
     Files::read(&encrypted)?.hide(&written.markers())?;
 
-    for saved in [&encrypted, &encrypted.join("default.db")] {
+    let single = members.cluster.dir().join("single");
+    std::fs::create_dir(&single)?;
+    eventually(|| client.run(&format!("snapshot save {}/backup {key}", single.display())))?;
+    Files::read(&single)?.hide(&written.markers())?;
+
+    for saved in [&encrypted, &encrypted.join("default.db"), &single.join("backup")] {
         client.run(&format!("snapshot verify {} {key}", saved.display()))?;
     }
 

@@ -114,6 +114,11 @@ impl Written {
         self.for_each(|Pair { front_end, key, value }| check(ports, front_end, key, value))
     }
 
+    /// Expects nothing more of this front-end.
+    pub fn forget(&mut self, name: &str) {
+        self.0.retain(|pair| pair.front_end.name != name);
+    }
+
     pub fn markers(&self) -> Vec<&Marker> {
         self.0.iter().flat_map(|pair| [&pair.key, &pair.value]).collect()
     }

@@ -1,8 +1,8 @@
 //! Encryption at rest, judged by what is in the files of real members and of their backups.
 
 mod backups;
-mod front_ends;
-mod members;
+pub(crate) mod front_ends;
+pub(crate) mod members;
 mod protocols;
 mod rolling;
 pub(crate) mod search;

@@ -102,7 +102,7 @@ fn round_trip(fixture: &Fixture, options: &ImportOptions) -> anyhow::Result<()> 
         .context("back to etcd")?;
     println!("back to etcd: restored by its own tool");
     let copy = fixture.althing(1)?;
-    let said = fixture.import(&copy, &own_file)?;
+    let said = fixture.run_althing(&copy, &["import", &own_file, "--bump-revision=0"])?;
     expected.compare(&fixture.contents(&copy)?).context("from a file of Althing's")?;
     println!("from a file of Althing's: {said}");
     drop(copy);

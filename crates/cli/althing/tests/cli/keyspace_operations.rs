@@ -71,7 +71,7 @@ fn a_backup_of_all_keyspaces_is_restored_into_a_new_cluster() {
 }
 
 #[test]
-fn an_export_for_the_original_system_has_no_advice_for_backups() {
+fn an_export_for_the_original_system_needs_a_keyspace_of_its_model() {
     let (server, dir) = (Server::start(), tempfile::tempdir().unwrap());
     server.client(&["keyspace", "create", "jobs", "--model", "redis"]);
     let file = dir.path().join("saved").display().to_string();
@@ -80,7 +80,6 @@ fn an_export_for_the_original_system_has_no_advice_for_backups() {
             crate::process::run(&server.with_endpoint(&[&["snapshot", "save", &file], flags].concat()));
         (output.status.success(), crate::process::text(&[output.stdout, output.stderr].concat()))
     };
-    assert!(matches!(save(&[]), (true, said) if said.contains("--all saves them all")));
     assert!(matches!(save(&["--format", "etcd"]), (true, said) if !said.contains("warning")));
     assert!(
         matches!(save(&["--format", "redis"]), (false, said) if said.contains("does not have the model redis"))

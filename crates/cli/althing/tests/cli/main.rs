@@ -3,6 +3,7 @@
 
 mod admin;
 mod alerts;
+mod backups;
 mod check;
 mod commands;
 mod demo;

@@ -1,22 +1,24 @@
 //! `althing snapshot restore`: a file or backup as `althing import` takes it, or a moment of a destination.
 
 use std::path::Path;
+use std::process::ExitCode;
 
+use backup_files::bundle::Bundle;
 use backup_files::directory::is_backup;
 use clap::Args;
 use client::Client;
-use destination::is_remote;
+use destination::{Destination, is_remote};
 use recovery_core::archive::{Label, Preference, When};
 use recovery_core::restore::keyspace::Place;
 use report::failure::{Failure, Outcome};
 use report::output;
 use restore::source::{History, Source, Wanted, fetch};
 use restore::target::Scope;
-use restore::{Chosen, Options, Prepared, restore_keyspace};
+use restore::{Chosen, Options, Prepared, restore_directory, restore_keyspace};
 use serde_json::json;
 use timeline::{Survey, time};
 
-use super::{CommonArgs, ImportArgs};
+use super::{CommonArgs, ImportArgs, refuse_plaintext};
 
 /// `althing snapshot restore`.
 #[derive(Clone, Debug, Args)]
@@ -41,7 +43,7 @@ pub struct RestoreArgs {
     /// If several histories fit, take the one that was written last. That may be a drill's, or another cluster's
     #[arg(long, conflicts_with = "follow")]
     latest_timeline: bool,
-    /// This is an exercise, so no later restore takes this cluster for production's successor
+    /// Count as a drill even with production's peer URLs and token; with others, a restore does until `althing fork promote`
     #[arg(long, conflicts_with_all = ["follow", "resume_open_work", "copy", "replace"])]
     drill: bool,
 }
@@ -80,14 +82,15 @@ pub async fn run(
         recreates_leased_keys: *recreate_leased_keys,
         ..Options::new(migrate::FORMATS, keys.clone())
     };
-    let is_named =
-        is_backup(Path::new(source)) || Path::new(source).is_file() && !matches!(place, Place::Own);
-    if let Some(name) = client.keyspace().filter(|_| when == When::Newest && is_named) {
-        let chosen = Chosen::named(source);
-        return restore_keyspace(client, &chosen, (name, &place), &options).await;
+    if *replace {
+        let advice = "--replace first saves what the keyspace holds now: add --encryption-key-file FILE";
+        refuse_plaintext(client, keys.as_ref(), advice).await?;
     }
-    if *drill && when == When::Newest && is_named {
-        return restore::restore_directory(client, Path::new(source), &options).await;
+    if when == When::Newest
+        && !import.follow
+        && let Some(exit_code) = restore_named(client, source, &place, &options).await?
+    {
+        return Ok(exit_code);
     }
     if !drill
         && when == When::Newest
@@ -127,6 +130,39 @@ pub async fn run(
     }
 }
 
+/// Restores a source that is one backup. `None` if it is a destination, or if it is loaded as `althing import` loads it.
+async fn restore_named(
+    client: &Client,
+    source: &str,
+    place: &Place,
+    options: &Options,
+) -> Result<Option<ExitCode>, Failure> {
+    let (path, keys, keyspace) = (Path::new(source), options.keys.as_ref(), client.keyspace());
+    let copy = match Bundle::open(path, keys)? {
+        // With only `default` it is a snapshot like any other, which may go into a keyspace of any name.
+        Some(bundle) if keyspace.is_none() || !bundle.has_only_default() => Some(bundle.unpack(keyspace)?),
+        None if keyspace.is_none() && is_remote(source) && !is_destination(client, source).await? => {
+            Some(Destination::download(source).await?)
+        }
+        _ => None,
+    };
+    let chosen = Chosen::copy_of(source, copy.as_ref().map_or(path, |copy| copy.path()));
+    let is_directory = copy.is_some() || is_backup(path);
+    let is_snapshot = || -> Result<bool, Failure> {
+        let is_etcd = options.formats.of_file(path, keys)?.model() == Some(keyspaces::ETCD);
+        Ok(path.is_file() && is_etcd && !migrate::is_zookeeper_source(path))
+    };
+    let restored = match keyspace {
+        Some(name) if is_directory || (path.is_file() && !matches!(place, Place::Own)) => {
+            restore_keyspace(client, &chosen, (name, place), options).await
+        }
+        None if is_directory => restore_directory(client, &chosen, options).await,
+        None if is_snapshot()? => migrate::restore_snapshot(client, path, options).await,
+        _ => return Ok(None),
+    };
+    restored.map(Some)
+}
+
 /// Whether `source` holds timelines or backups, or is a timeline.
 async fn is_destination(client: &Client, source: &str) -> Result<bool, Failure> {
     if !is_remote(source) && !Path::new(source).is_dir() {
@@ -137,6 +173,6 @@ async fn is_destination(client: &Client, source: &str) -> Result<bool, Failure> 
     if let Some(name) = name {
         return Ok(!is_backup(name) || client.keyspace().is_some());
     }
-    let names = destination::Destination::open(destination)?.directories().await?;
+    let names = Destination::open(destination)?.directories().await?;
     Ok(names.iter().any(|name| Survey::split(name).1.is_some()))
 }

@@ -15,11 +15,13 @@ mod download;
 mod follow;
 mod lag;
 mod overwrite;
+mod provenance;
 mod snapshot;
 mod source;
 mod spool;
 mod summary;
 mod target;
+mod whole_cluster;
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -38,9 +40,11 @@ use tonic::async_trait;
 
 use crate::ImportOptions;
 use overwrite::Overwrite;
+use provenance::Provenance;
 use snapshot::{EMPTY_REVISION, Snapshot, Summary};
 use source::Source;
 use target::Target;
+pub use whole_cluster::{restore_snapshot, status};
 
 /// etcd's own file format. The client drives both directions, by etcd's API.
 pub struct EtcdFormat;
@@ -64,7 +68,7 @@ impl Format for EtcdFormat {
     }
 
     fn read(&self, path: &Path, keys: Option<&Keyring>) -> Result<Verified, Failure> {
-        Ok(Box::new(Snapshot::read(path, &path.display().to_string(), keys)?))
+        Ok(Box::new(read_file(path, keys)?.0))
     }
 
     async fn save_latest(
@@ -87,6 +91,10 @@ impl BackupFile for Snapshot {
 
     fn report(&self, client: &Client, what: &str, keyspace: Option<&str>) -> Outcome {
         summary::report(client, what, &self.summary, keyspace)
+    }
+
+    fn report_data(&self, client: &Client, what: &str, keyspace: Option<&str>) -> Outcome {
+        summary::report_data(client, what, &self.summary, keyspace)
     }
 
     async fn check_target(&self, client: &Client) -> Result<(), Failure> {
@@ -122,6 +130,16 @@ impl BackupFile for Snapshot {
     }
 }
 
+fn read_file(path: &Path, keys: Option<&Keyring>) -> Result<(Snapshot, Provenance), Failure> {
+    let name = path.display().to_string();
+    let (snapshot, provenance) = (Snapshot::read(path, &name, keys)?, Provenance::of(path, keys)?);
+    // Only etcd's member/snap/db lacks a digest. A backup of ours that is cut off behind `default` would look like one.
+    if provenance.is_own {
+        snapshot.require_checksum(&name)?;
+    }
+    Ok((snapshot, provenance))
+}
+
 async fn finish(snapshot: &Snapshot, target: &mut Target, bump: Bump, auth: &Auth) -> Result<(), Failure> {
     if bump.by > 0 {
         target.skip_to(bump.raise(snapshot.revision())).await?;
@@ -152,9 +170,14 @@ pub async fn import(client: &Client, source: &str, options: &ImportOptions) -> O
             (Summary { is_verified: true, ..target.written() }, auth.is_enabled)
         }
         false => {
-            let snapshot = fetch(source, options).await?;
+            let (snapshot, is_own) = if is_file {
+                let (snapshot, provenance) = read_file(Path::new(source), options.keys.as_ref())?;
+                (snapshot, provenance.is_own)
+            } else {
+                (fetch(source, options).await?, false)
+            };
             let has_auth = snapshot.auth.is_enabled;
-            let bumps = options.bumps(Path::new(source));
+            let bumps = options.bumps(Path::new(source), is_own);
             (
                 import_snapshot(client, snapshot, target.takes_users(), bumps, &options.of_restore()).await?,
                 has_auth,
@@ -190,9 +213,6 @@ fn check_etcd_source(source: &str) -> Result<(), Failure> {
 }
 
 async fn fetch(source: &str, options: &ImportOptions) -> Result<Snapshot, Failure> {
-    if Path::new(source).exists() {
-        return Snapshot::read(Path::new(source), source, options.keys.as_ref());
-    }
     let mut source = Source::connect(source, options).await?;
     // A linearizable read makes the member catch up first. One that has lost its quorum is still worth importing.
     if source.try_revision().await?.is_none() {

@@ -32,7 +32,7 @@ use client::Client;
 use report::failure::{Failure, Outcome};
 
 /// Whether `althing import` was given a snapshot of ZooKeeper's, or a directory with its snapshots or logs.
-pub(super) fn is_source(source: &Path) -> bool {
+pub fn is_source(source: &Path) -> bool {
     snapshot::is_snapshot(source) || directory::has_data_files(source)
 }
 
