@@ -41,6 +41,12 @@ impl Cluster {
         Ok(self)
     }
 
+    /// From the next start on, gives `auth=none` to each address of these ports that has no options. Without that, a login or a
+    /// certificate, a port that speaks Redis' protocol refuses other machines.
+    pub fn open_ports(&mut self, names: &[&'static str]) {
+        self.nodes.iter_mut().for_each(|node| node.open_ports = names.to_vec());
+    }
+
     /// Puts the members into these zones, in order.
     pub fn with_zones(mut self, zones: &[&str]) -> Cluster {
         self.nodes.iter_mut().zip(zones).for_each(|(node, zone)| node.flags.push(format!("--zone={zone}")));
@@ -58,6 +64,7 @@ impl Cluster {
     pub fn plan_joiner(&mut self, ports: (u16, u16)) -> anyhow::Result<usize> {
         let mut node = Node::new(self.nodes.len(), self.dir(), ports);
         node.joins = true;
+        node.open_ports.clone_from(&self.nodes[0].open_ports);
         node.ports = match self.nodes.iter().find(|old| old.has_place_of(&node)) {
             Some(old) => old.ports.clone(),
             None => {
@@ -104,6 +111,11 @@ impl Cluster {
             }
         }
         flags.extend(self.flags.iter().chain(&node.flags).cloned());
+        for flag in flags.iter_mut().filter(|flag| !flag.contains('?')) {
+            if node.open_ports.iter().any(|name| flag.starts_with(&format!("--listen={name}="))) {
+                flag.push_str("?auth=none");
+            }
+        }
         flags
     }
 

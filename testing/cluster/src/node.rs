@@ -30,6 +30,8 @@ pub struct Node {
     pub launcher: Vec<String>,
     /// Its `--listen` ports, by keyspace or service.
     pub(crate) ports: BTreeMap<String, u16>,
+    /// The names of those that have `auth=none`.
+    pub(crate) open_ports: Vec<&'static str>,
     pub(crate) process: Option<Box<dyn Control>>,
     /// The length of `log` at its last start.
     pub(crate) log_start: usize,
@@ -49,6 +51,7 @@ impl Node {
             flags: Vec::new(),
             launcher: Vec::new(),
             ports: BTreeMap::new(),
+            open_ports: Vec::new(),
             process: None,
             log_start: 0,
             name,

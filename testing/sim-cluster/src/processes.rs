@@ -27,6 +27,7 @@ const EXIT_KILLED: i32 = 137;
 const SIGNAL_POLL: Duration = Duration::from_millis(200);
 
 static MACHINES: Mutex<BTreeMap<Ipv4Addr, Machine>> = Mutex::new(BTreeMap::new());
+static COMMANDS_AT: Mutex<Option<Ipv4Addr>> = Mutex::new(None);
 static LOGIN: Mutex<Option<String>> = Mutex::new(None);
 
 /// The machine with this address, which is created on first use.
@@ -42,6 +43,14 @@ pub fn controller() -> Machine {
 /// Sets the `NAME:PASSWORD` of all later commands.
 pub fn set_login(login: Option<&str>) {
     *lock(&LOGIN) = login.map(|login| format!("--user={login}"));
+}
+
+/// Runs `steps` with all commands on the machine at `ip`, as an operator does who has logged in there.
+pub fn on_machine<T>(ip: Ipv4Addr, steps: impl FnOnce() -> T) -> T {
+    *lock(&COMMANDS_AT) = Some(ip);
+    let outcome = steps();
+    *lock(&COMMANDS_AT) = None;
+    outcome
 }
 
 /// Starts the processes of every [`cluster::Cluster`].
@@ -81,7 +90,8 @@ impl Simulator for Launcher {
         // The first two are the endpoints.
         let line = arguments[2..].join(" ");
         arguments.extend(lock(&LOGIN).clone());
-        let process = spawn(controller(), arguments, Arc::default());
+        let at = *lock(&COMMANDS_AT);
+        let process = spawn(at.map_or_else(controller, machine), arguments, Arc::default());
         let (code, stdout, stderr) = (process.wait(), process.take_stdout(), process.take_stderr());
         let said = String::from_utf8_lossy(&stderr);
         journal::note(None, "command", format!("althing {line}: exit code {code} {said}").trim_end());

@@ -9,6 +9,7 @@ use cluster::Client;
 use cluster::wait::{PATIENCE, eventually};
 use event_schema::Kind;
 use operator::{Machines, doctor};
+use rustix::process::Signal;
 use sim_kernel::schedule::Schedule;
 use types::Time;
 use workloads::applications::incidents::{self, Incident};
@@ -107,6 +108,9 @@ fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>
         let name = load.name();
         journal::note(None, "checked", format!("{name}: {}", check(name, load.finish())?));
     }
+    if setup.has(Feature::Authentication) {
+        check("liveness", disable_authentication(site, pair.as_mut().map(|pair| &mut pair.mirror)))?;
+    }
     check_healthy_cluster(site)?;
     check("no disk is old", disks::check_none_was_old(site))?;
     if let Some(ladder) = ladder {
@@ -140,11 +144,6 @@ fn heal(site: &mut Site) -> Result<(), Failure> {
 
 /// All workloads must have ended.
 fn check_healthy_cluster(site: &mut Site) -> Result<(), Failure> {
-    if site.setup.has(Feature::Authentication) {
-        check("liveness", eventually(|| site.admin().run("auth disable")))?;
-        processes::set_login(None);
-        net::set_token(None);
-    }
     for service in site.setup.mix.services.clone() {
         if let Some(afterwards) = service.afterwards {
             journal::note(
@@ -231,8 +230,12 @@ fn enable_authentication(site: &Site) -> anyhow::Result<()> {
     let admin = site.admin();
     if !site.setup.has_initial_root {
         // Buggify points already fire, and can depose the leader in the middle of a step.
-        admin.insist(&format!("user add {ROOT}"), "already exists")?;
-        admin.insist("auth enable", "user name is empty")?;
+        // While a Redis port is in protected mode, only a member's own machine may add users.
+        processes::on_machine(site.cluster.nodes[0].ip, || {
+            let local = site.cluster.althing(0);
+            local.insist(&format!("user add {ROOT}"), "already exists")?;
+            local.insist("auth enable", "user name is empty")
+        })?;
         processes::set_login(Some(ROOT));
     }
     for name in site.cluster.port_names().filter(|name| ["default", "placed"].contains(name)) {
@@ -241,6 +244,31 @@ fn enable_authentication(site: &Site) -> anyhow::Result<()> {
         eventually(|| admin.run(&grant))?;
     }
     net::set_token(Some(admin.create_token("root", "operator")?));
+    Ok(())
+}
+
+/// The Redis ports are then in protected mode. That is checked, and the operator opens them with a rolling restart.
+fn disable_authentication(site: &mut Site, mirror: Option<&mut Site>) -> anyhow::Result<()> {
+    eventually(|| site.admin().run("auth disable"))?;
+    processes::set_login(None);
+    net::set_token(None);
+    let ports = site.setup.redis_ports();
+    // With client TLS, the workloads' connections carry a certificate.
+    if let Some(port) = ports.first().filter(|_| !site.setup.has_service(CLIENT_TLS)) {
+        let address = site.cluster.addresses(port)[site.cluster.running()[0]];
+        eventually(|| net::redis(address)?.expect("ping", "DENIED"))?;
+    }
+    for site in std::iter::once(site).chain(mirror) {
+        // Clusters that are restored from this one get its setup.
+        site.setup.mix.features.retain(|feature| *feature != Feature::Authentication);
+        site.cluster.open_ports(&ports);
+        for node in site.cluster.running().into_iter().filter(|_| !ports.is_empty()) {
+            site.end(node, Signal::TERM)?;
+            site.revive(node)?;
+            site.cluster.wait_until_serving(node)?;
+            await_replicas(&site.admin())?;
+        }
+    }
     Ok(())
 }
 

@@ -126,6 +126,17 @@ impl Setup {
         self.mix.services.iter().any(|service| service.port == port)
     }
 
+    /// The ports that speak Redis' protocol. Their clients are on another machine, and so need a login or `auth=none`.
+    pub fn redis_ports(&self) -> Vec<&'static str> {
+        let services = self.mix.services.iter();
+        let of_redis = services
+            .filter(|it| it.port == "redis" || it.create.is_some_and(workloads::services::speaks_redis));
+        let mut ports: Vec<_> = of_redis.map(|it| it.port).collect();
+        ports.extend(self.has(Feature::Narrow).then_some(crate::narrow::KEYSPACE));
+        ports.extend(self.lasting().iter().flat_map(|_| crate::lasting::KEYSPACES));
+        ports
+    }
+
     /// Whether its members gossip, which their own nodes need.
     pub fn has_gossip(&self) -> bool {
         self.has_port("gossip") || self.has_port(Holders::NODE_PORT)

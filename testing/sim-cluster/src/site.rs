@@ -139,6 +139,9 @@ impl Site {
         let mut cluster = Cluster::plan_at(&althing, &vec![PORTS; setup.members])?
             .with_flags(&setup.flags)
             .with_ports(&ports)?;
+        if !setup.has(Feature::Authentication) {
+            cluster.open_ports(&setup.redis_ports());
+        }
         cluster.plan_joiner(PORTS)?;
         if setup.has(Feature::Zones) {
             // No zone has half of the initial members, which doctor would report.

@@ -55,6 +55,17 @@ pub fn ports() -> Vec<&'static str> {
     BUILT_IN.into_iter().chain(CREATED.map(|(name, _)| name)).collect()
 }
 
+/// Those of [`ports`] that speak Redis' protocol.
+pub fn redis_ports() -> Vec<&'static str> {
+    let created = CREATED.into_iter().filter(|(_, options)| speaks_redis(options)).map(|(name, _)| name);
+    ["redis"].into_iter().chain(created).collect()
+}
+
+/// Whether the port of a keyspace that is created with these options speaks Redis' protocol.
+pub fn speaks_redis(options: &str) -> bool {
+    options.contains("--model redis") || options.contains("--model eventual")
+}
+
 /// Creates the keyspaces, and waits until they serve.
 ///
 /// # Errors

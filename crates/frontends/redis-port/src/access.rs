@@ -8,13 +8,21 @@ use redis_store::{RedisModel, rights_from};
 use service_kit::{Accounts, Granted, LoginError, Users};
 use serving::Peer;
 use serving::access_log::{AccessLog, Client};
-use serving::login::{PortAuth, lasting};
+use serving::login::{PortAuth, PortDemands, lasting};
 
 use crate::hub::Hub;
 
 const WRONG_PASSWORD: Error = Error::fixed("WRONGPASS invalid username-password pair or user is disabled.");
 const NO_PASSWORD: Error = Error::fixed(
     "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
+);
+
+/// Client libraries know Redis' refusal by its first words. The ways forward are Althing's.
+pub(crate) const PROTECTED_MODE: Error = Error::fixed(
+    "DENIED Redis is running in protected mode because protected mode is enabled and no password is set for the default user. \
+     In this mode connections are only accepted from the member's own machine. To serve other machines, run 'althing user add root' \
+     and 'althing auth enable' on a member's machine, or require client certificates. If everybody who reaches this port may read \
+     and delete its data, add '?auth=none' to its address in --listen.",
 );
 
 /// What a connection may do.
@@ -240,6 +248,10 @@ impl Login {
     }
 
     fn look_up(&self) -> std::result::Result<Grant, etcd_machine::ReadError> {
+        // Authentication may be turned off while a stranger's connection waits.
+        if self.caller == Caller::Nobody && is_kept_out(&self.accounts, &self.peer) {
+            return Ok(Grant::Nothing);
+        }
         let granted = match self.outlasts_password {
             true => self.accounts.granted_to_connection(&self.caller, &self.keyspace)?,
             false => self.accounts.granted(&self.caller, &self.keyspace)?,
@@ -266,7 +278,13 @@ pub(crate) fn follow_auth_option(hub: &Hub) -> impl Future<Output = ()> {
     }
 }
 
-fn requires_login(hub: &Hub) -> bool {
+/// Whether protected mode keeps a client out: it is on another machine, and its port checks neither logins nor certificates.
+pub(crate) fn is_kept_out(accounts: &Accounts, peer: &Peer) -> bool {
+    let demands = PortDemands { auth: peer.policy.auth, ..PortDemands::default() };
+    !accounts.on_port(peer).is_enabled() && !demands.in_protected_mode().admit_anonymous(peer)
+}
+
+pub(crate) fn requires_login(hub: &Hub) -> bool {
     hub.has_option(RedisModel::AUTH_OPTION, "required")
 }
 

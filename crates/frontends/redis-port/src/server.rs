@@ -17,7 +17,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
 use types::sync::lock;
 
-use crate::access::follow_auth_option;
+use crate::access::{PROTECTED_MODE, follow_auth_option, is_kept_out, requires_login};
 use crate::connection::Connection;
 use crate::housekeeping;
 use crate::hub::Hub;
@@ -298,13 +298,19 @@ impl Collector for Ports {
 }
 
 impl Server {
-    async fn serve_client(mut self, mut stream: Box<dyn Stream>, peer: Peer) {
+    async fn serve_client(mut self, stream: Box<dyn Stream>, peer: Peer) {
         let started = tokio::time::timeout(START_WAIT, self.hub.wait_for(Option::is_some));
         let hub = tokio::select! {
             biased;
             hub = started => hub.ok().and_then(|hub| hub.ok()?.clone()),
             () = self.shutdown.requested() => return,
         };
+        if hub
+            .as_ref()
+            .is_some_and(|hub| !requires_login(hub) && is_kept_out(hub.host.users().accounts(), &peer))
+        {
+            return refuse(stream, &PROTECTED_MODE).await;
+        }
         let refusal = match hub.map(|hub| (hub.connect(peer.address), hub)) {
             Some((Some(client), hub)) => {
                 let hangup = serving::HangupCheck::new(self.shutdown.lifecycle(), peer.abandonment.clone());
@@ -328,11 +334,16 @@ impl Server {
                 )
             }
         };
-        let mut out = Output::new(false);
-        out.error(&refusal);
-        if stream.write_all(&out.bytes).await.is_ok() {
-            serving::lifecycle::close(stream).await;
-        }
+        refuse(stream, &refusal).await;
+    }
+}
+
+/// Sends an error in place of any reply, and closes the connection.
+pub(crate) async fn refuse(mut stream: Box<dyn Stream>, refusal: &Error) {
+    let mut out = Output::new(false);
+    out.error(refusal);
+    if stream.write_all(&out.bytes).await.is_ok() {
+        serving::lifecycle::close(stream).await;
     }
 }
 

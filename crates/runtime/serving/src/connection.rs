@@ -35,6 +35,10 @@ pub struct Peer {
     pub is_secure: bool,
     /// The common name of its certificate, if [`Acceptor::certificates_name_users`] is set.
     pub common_name: Option<Arc<str>>,
+    /// Whether it is on this machine: it comes from loopback, a Unix socket, or the address that it has dialled.
+    pub is_local: bool,
+    /// Whether it has shown a certificate that its port trusts.
+    pub is_certified: bool,
     /// The rules of the port that it connected to.
     pub policy: PortPolicy,
     /// Whether it has left during a pause of this member.
@@ -48,6 +52,8 @@ impl Peer {
             address,
             is_secure: false,
             common_name: None,
+            is_local: address.ip().is_loopback(),
+            is_certified: false,
             policy: PortPolicy::default(),
             abandonment: Abandonment::default(),
         }
@@ -184,6 +190,7 @@ impl Acceptor {
             }
         }
         let abandonment = Abandonment::shared();
+        let is_local = stream.is_from_this_machine(address.ip());
         let mut socket = match stream.into_stream() {
             Ok(stream) => {
                 ClientSocket::new(stream, self.shutdown.lifecycle().clone(), is_stale, abandonment.clone())
@@ -193,9 +200,8 @@ impl Acceptor {
         let closer = socket.closer();
         let stream = HookedIo::new(socket, Counting::new(self.traffic, permit));
         let Some(tls) = tls else {
-            handler
-                .start(Box::new(stream), Peer { policy, abandonment, ..Peer::plaintext(address) }, None)
-                .await;
+            let peer = Peer { is_local, policy, abandonment, ..Peer::plaintext(address) };
+            handler.start(Box::new(stream), peer, None).await;
             return closer.await;
         };
         let handshake = timeout(self.handshake_timeout, TlsAcceptor::from(tls.latest()).accept(stream)).await;
@@ -218,7 +224,16 @@ impl Acceptor {
                     .filter(|_| names_user)
                     .and_then(|it| tls::common_name(it))
                     .map(Arc::from);
-                let peer = Peer { address, is_secure: true, common_name, policy, abandonment };
+                let is_certified = certificate.is_some();
+                let peer = Peer {
+                    address,
+                    is_secure: true,
+                    common_name,
+                    is_local,
+                    is_certified,
+                    policy,
+                    abandonment,
+                };
                 handler.start(Box::new(stream), peer, certificate).await;
                 closer.await;
             }

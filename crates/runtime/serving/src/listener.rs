@@ -1,7 +1,7 @@
 //! The sockets that clients connect to.
 
 use std::io::{self, Write};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use tls::Tls;
@@ -12,7 +12,7 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use crate::login::PortPolicy;
 
 /// Clients of a Unix socket have no address; they are on this machine.
-const UNIX_CLIENT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+const UNIX_CLIENT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
 /// The first byte of a TLS connection: a handshake record (RFC 8446 §5.1).
 const TLS_HANDSHAKE: u8 = 22;
@@ -110,6 +110,12 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 impl Accepted {
+    /// Whether the client at `client` is on this machine. One that dials an address of its own machine gets that address as its source.
+    pub(crate) fn is_from_this_machine(&self, client: IpAddr) -> bool {
+        let Accepted::Tcp(stream) = self else { return true };
+        client.is_loopback() || stream.local_addr().is_ok_and(|own| own.ip().to_canonical() == client)
+    }
+
     /// Waits for the first byte, and returns whether it begins something other than TLS.
     pub(crate) async fn is_plaintext(&self) -> io::Result<bool> {
         let Accepted::Tcp(stream) = self else { return Ok(false) };

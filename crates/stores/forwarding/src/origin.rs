@@ -52,12 +52,12 @@ impl Wire for Origin {
             AUTH_REQUIRED => PortAuth::Required,
             tag => return Err(WireError::Tag { what: "authentication of a port", tag }),
         };
+        let address = address.map_err(|_| WireError::Tag { what: "client address", tag: 0 })?;
         let peer = Peer {
             policy: PortPolicy { auth, ..PortPolicy::default() },
-            address: address.map_err(|_| WireError::Tag { what: "client address", tag: 0 })?,
             is_secure: flags & 1 == 1,
             common_name: Option::<String>::decode(input)?.map(Into::into),
-            abandonment: serving::Abandonment::default(),
+            ..Peer::plaintext(address)
         };
         Ok(Origin { peer, subject: Option::decode(input)? })
     }

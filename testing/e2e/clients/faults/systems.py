@@ -194,7 +194,8 @@ class Althing(System):
         return f"Althing {said.split()[1]}" + (", a development build" if "development build" in said else "")
 
     def commands(self, machine: Machine) -> Sequence[Command]:
-        ports = [f"--listen={name}={machine.address}:{port}" for name, port in self.PORTS]
+        options = dict.fromkeys(("redis", "carts"), "?auth=none")
+        ports = [f"--listen={name}={machine.address}:{port}{options.get(name, '')}" for name, port in self.PORTS]
         flags = [f"--gossip-key-file={self.directory}/gossip.key", f"--allow-outbound={self.client_address}/32"]
         return [[self.programs, "serve", *self.etcd_flags(machine), *ports, *flags]]
 

@@ -53,6 +53,7 @@ pub(super) fn plan(building: &Building<'_>, count: usize) -> anyhow::Result<Clus
         let flags =
             ["--snapshot-count=500", "--snapshot-catchup-entries=100", &format!("--allow-outbound={HOST}")];
         cluster = cluster.with_flags(&flags).with_ports(&workloads::services::ports())?;
+        cluster.open_ports(&workloads::services::redis_ports());
     }
     if building.needs.services && building.upgrade_from.is_none() {
         cluster = cluster.with_flags(&workloads::ladder::flags(&archive(building.directory)));

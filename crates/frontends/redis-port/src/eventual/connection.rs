@@ -53,14 +53,6 @@ pub(super) async fn serve(stream: Box<dyn Stream>, session: Session, shutdown: &
     }
 }
 
-pub(super) async fn refuse(mut stream: Box<dyn Stream>, reason: &str) {
-    let mut out = Output::new(false);
-    out.error(&Error::new(reason));
-    if stream.write_all(&out.bytes).await.is_ok() {
-        stream.shutdown().await.ok();
-    }
-}
-
 impl Connection {
     async fn converse(&mut self, shutdown: &Shutdown) -> io::Result<()> {
         let mut hangup = HangupCheck::new(shutdown.lifecycle(), self.session.peer.abandonment.clone());

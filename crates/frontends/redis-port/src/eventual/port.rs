@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, Weak};
 
 use eventual_store::Stores;
 use keyspaces::Keyspaces;
+use redis_machine::Error;
 use service_kit::Users;
 use serving::health::Report;
 use serving::prometheus::{Collector, Text};
@@ -15,7 +16,9 @@ use types::sync::lock;
 
 use super::connection;
 use super::session::{Context, Session};
+use crate::access::{PROTECTED_MODE, is_kept_out};
 use crate::meter::CommandMeter;
+use crate::server::refuse;
 
 /// The most connections to one port: Redis' default for `maxclients`.
 const CLIENTS_MAX: usize = 10_000;
@@ -89,8 +92,11 @@ impl Handler for Server {
 
     fn serve(self, stream: Box<dyn Stream>, peer: Peer) -> Pending<'static, ()> {
         Box::pin(async move {
+            if is_kept_out(self.context.users.accounts(), &peer) {
+                return refuse(stream, &PROTECTED_MODE).await;
+            }
             let Ok(_place) = self.places.try_acquire() else {
-                return connection::refuse(stream, "max number of clients reached").await;
+                return refuse(stream, &Error::new("max number of clients reached")).await;
             };
             let id = self.last_client.fetch_add(1, Ordering::Relaxed) + 1;
             connection::serve(stream, Session::new(self.context, id, peer), &self.shutdown).await;

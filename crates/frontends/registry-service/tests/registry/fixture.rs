@@ -66,13 +66,7 @@ impl Api {
 
     pub async fn send(&self, method: &str, path: &str, body: impl Into<Bytes>) -> Answer {
         let address = format!("{CLIENT_ADDRESS}:1").parse().expect("an address");
-        let mut request = Request::builder().method(method).uri(path).extension(Peer {
-            address,
-            is_secure: false,
-            common_name: None,
-            policy: Default::default(),
-            abandonment: Default::default(),
-        });
+        let mut request = Request::builder().method(method).uri(path).extension(Peer::plaintext(address));
         if let Some(authorization) = &self.authorization {
             request = request.header("authorization", authorization);
         }

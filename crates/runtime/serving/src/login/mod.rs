@@ -2,6 +2,7 @@
 
 mod bearer;
 mod elliptic;
+mod guard;
 mod jwt;
 pub mod lasting;
 mod passwords;
@@ -10,7 +11,8 @@ mod throttle;
 mod tokens;
 
 pub use bearer::Bearer;
+pub use guard::{KeyspaceGuard, Purpose};
 pub use jwt::{Jwt, JwtError};
 pub use passwords::{PasswordError, Passwords, decode_hash};
-pub use policy::{PortAuth, PortPolicy};
+pub use policy::{PortAuth, PortDemands, PortPolicy};
 pub use tokens::{TokenInUse, Tokens};

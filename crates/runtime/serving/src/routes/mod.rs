@@ -1,7 +1,7 @@
 //! The route table: every HTTP route of a port, with its access rule and its OpenAPI description.
 //!
 //! ```text
-//!   request ──▶ axum picks the Route ──▶ its Interceptor, if any ──▶ Login checks its Access ──▶ handler(caller, request)
+//!   request ──▶ axum picks the Route ──▶ its Interceptors, if any ──▶ Login checks its Access ──▶ handler(caller, request)
 //! ```
 //!
 //! Invariants:
@@ -31,7 +31,7 @@ pub use pattern::path_parameter;
 pub use recording::{Recording, RouteMeters, answer_recorded};
 pub use revocation::Recheck;
 pub use route::{
-    Handler, Intercepted, Interceptor, Methods, Outcome, Pending, Rewrite, Route, handler,
+    Handler, Intercepted, Interceptor, KeyspacesInBody, Methods, Outcome, Pending, Rewrite, Route, handler,
     without_extra_slashes,
 };
 pub use table::{RouteError, RouteTable};

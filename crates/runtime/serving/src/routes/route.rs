@@ -78,9 +78,15 @@ pub struct Route<C> {
     pub(super) handler: Handler<C>,
     refuse: fn(&Request<Body>, ApiError) -> Response<Body>,
     add_headers: fn(&mut HeaderMap),
-    interceptor: Option<Arc<dyn Interceptor>>,
+    /// In the order in which they see a request.
+    interceptors: Vec<Arc<dyn Interceptor>>,
     pub(super) rewrite: Option<Rewrite>,
+    /// Set if a request's body can name keyspaces.
+    pub keyspaces_in_body: Option<KeyspacesInBody>,
 }
+
+/// Reads a request's JSON body, and returns the keyspaces that it names.
+pub type KeyspacesInBody = fn(Body) -> Pending<'static, Result<Vec<String>, ApiError>>;
 
 /// Takes what follows a fallback's prefix in a path, and returns its usual spelling if that differs.
 pub type Rewrite = fn(&str) -> Option<String>;
@@ -110,8 +116,9 @@ impl<C: 'static> Route<C> {
             handler,
             refuse,
             add_headers: |_| {},
-            interceptor: None,
+            interceptors: Vec::new(),
             rewrite: None,
+            keyspaces_in_body: None,
         }
     }
 
@@ -157,10 +164,18 @@ impl<C: 'static> Route<C> {
         Route { add_headers, ..self }
     }
 
-    /// Offers each request to `interceptor` before the login.
+    /// Offers each request to `interceptor` before the login, and before the interceptors that the route has already.
     #[must_use]
-    pub fn intercepted(self, interceptor: Arc<dyn Interceptor>) -> Route<C> {
-        Route { interceptor: Some(interceptor), ..self }
+    pub fn intercepted(mut self, interceptor: Arc<dyn Interceptor>) -> Route<C> {
+        self.interceptors.insert(0, interceptor);
+        self
+    }
+
+    /// Tells the [`KeyspaceGuard`](crate::login::KeyspaceGuard) which keyspaces a body names. It finds those in the path and the query by
+    /// itself.
+    #[must_use]
+    pub fn naming_keyspaces(self, find: KeyspacesInBody) -> Route<C> {
+        Route { keyspaces_in_body: Some(find), ..self }
     }
 
     /// For a fallback: rewrites every path below it before a route is chosen, so that each spelling has the same access rule.
@@ -195,7 +210,7 @@ impl<C: 'static> Route<C> {
         {
             return (self.refuse)(&request, ApiError::unavailable("a simulated fault refuses this request"));
         }
-        if let Some(interceptor) = &self.interceptor {
+        for interceptor in &self.interceptors {
             request = match interceptor.intercept(request).await {
                 Intercepted::Continue(request) => request,
                 Intercepted::Answered(response) => return response,
