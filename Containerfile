@@ -21,4 +21,5 @@ WORKDIR /var/lib/althing
 VOLUME /var/lib/althing
 EXPOSE 2379 2380
 ENTRYPOINT ["/usr/local/bin/althing"]
-CMD ["serve", "--data-dir=/var/lib/althing/data", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://localhost:2379"]
+# Like the binary, it listens on localhost until a flag says otherwise.
+CMD ["serve", "--data-dir=/var/lib/althing/data"]

@@ -35,8 +35,9 @@ zones:
 oneMemberPerNode: true
 
 # Ports of built-in services (redis, memcached, zookeeper, dns, gateway, gossip) and of your own keyspaces:
-#   redis: { port: 6379, tls: true }
-#   events: { port: 2479 }
+#   redis: { port: 6379 }
+#   events: { port: 2479, tls: false, auth: none }
+# Without `tls`, a port has the TLS of tls.client, except for dns, gateway and gossip. `auth: none` lets its clients in without a login.
 ports: {}
 
 # The Service for clients.
@@ -69,6 +70,15 @@ tls:
     requireCertificates: false
   peer:
     secretName: ""
+    # Without secretName, a new installation gets the Secret NAME-peer-tls, from a CA of its own. With false, members talk in plain text.
+    generate: null
+
+# The user root. A new cluster has authentication on from its first start.
+root:
+  # A Secret whose entry `user` is root:PASSWORD, and whose entry `hash` is the bcrypt hash of that password.
+  secretName: ""
+  # Without secretName, a new installation gets the Secret NAME-root, with a random password. With false, authentication starts off.
+  generate: null
 
 # A Secret whose entry `key` is the file for --encryption-key-file.
 encryption:
@@ -119,6 +129,7 @@ stopWaitSeconds: 120
 shutdownDelaySeconds: 5
 
 # A Secret whose entry `user` is NAME:PASSWORD. With authentication on, that check logs in with it, and so do commands run in a pod.
+# Default: the Secret of `root`.
 login:
   secretName: ""
 

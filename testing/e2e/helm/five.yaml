@@ -1,4 +1,4 @@
-# Five members without TLS, whose zones are named instead of read from the pods' labels.
+# Five members with the generated Secrets, whose zones are named instead of read from the pods' labels.
 replicas: 5
 zones:
   byPod: [east, west, north, east, west, north]

@@ -39,7 +39,8 @@ EVENTS_PORT = 2479
 # All pods share a machine that may be small and busy.
 REQUESTS = {"cpu": "100m", "memory": "256Mi"}
 ONE_NODE = {"oneMemberPerNode": False, "resources": {"requests": REQUESTS}}
-VALUES = {**ONE_NODE, "stopWaitSeconds": 600, "service": {"type": "NodePort"}, "serviceMonitor": {"enabled": True}}
+# Its clients are admitted by their certificates alone.
+VALUES = {**ONE_NODE, "root": {"generate": False}, "stopWaitSeconds": 600, "service": {"type": "NodePort"}, "serviceMonitor": {"enabled": True}}
 
 
 def main() -> int:
@@ -66,9 +67,9 @@ def check_default_command() -> None:
     eventually(lambda: check(node.is_ready(node.get("/api/v1/namespaces/default/pods/plain")), "the pod does not run"), seconds=120)
     eventually(lambda: run("kubectl", "exec", "plain", "--", "althing", "put", "greeting", "hello"))
     address = node.get("/api/v1/namespaces/default/pods/plain")["status"]["podIP"]
-    check("hello" in run("althing", "get", "greeting", f"--endpoints={address}:2379"), "the pod does not serve other hosts")
+    expect_failure(lambda: run("althing", "get", "greeting", f"--endpoints={address}:2379"), "refused")
     run("kubectl", "delete", "pod", "plain")
-    print("containerd loads the image, and its default command serves")
+    print("containerd loads the image, and its default command serves only its own pod")
 
 
 def check_five_members() -> None:
@@ -76,14 +77,16 @@ def check_five_members() -> None:
     release = Release("five", {**ONE_NODE, "stopWaitSeconds": 0}, "five.yaml")
     release.helm("install")
     release.wait_until_ready(5)
-    eventually(lambda: run("althing", "put", "greeting", MARKER, f"--endpoints={release.host()}:2379"))
+    put = partial(run, "althing", "put", "greeting", MARKER, f"--endpoints={release.host()}:2379")
+    eventually(lambda: put(f"--user={release.secret('althing-root')['user']}"))
+    expect_failure(put, "user")
     # This also shows that the search can find what the encrypted volumes must not hold.
     check(release.volumes_hold(MARKER), "the data is not on the volumes")
     release.althing("keyspace", "create", "events", "--replicas=3")
     release.grow()
     eventually(lambda: release.check_zones(2 * ["east", "west", "north"]))
     run("helm", "uninstall", "althing", "--namespace", release.namespace)
-    print("five members without TLS take a sixth; all are in the zones that the values name")
+    print("five members with the generated password and CA demand a login, and take a sixth; all are in the zones that the values name")
 
 
 class Scenario:
@@ -284,6 +287,7 @@ class Scenario:
         before = set(self.release.uids().values())
         self.release.values["resources"] = {"requests": REQUESTS, "limits": {"memory": "2Gi"}}
         self.release.values |= {"flags": {"snapshot-count": 5000}, "tls": {"client": {"requireCertificates": False}}}
+        self.release.values["ports"] = {"redis": {"auth": "none"}}
         self.release.helm("upgrade")
         counts = set()
 

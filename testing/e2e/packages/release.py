@@ -1,5 +1,6 @@
 """An installed release of the chart, named `althing`, in a namespace of its own."""
 
+import base64
 import json
 import subprocess
 from pathlib import Path
@@ -11,6 +12,8 @@ from node import Json
 
 CHART = machine.CHECKOUT / "ops/helm/althing"
 VARIANTS = machine.CHECKOUT / "testing/e2e/helm"
+# What `helm template` needs to render a cluster without a login and without TLS between its members.
+NO_CREDENTIALS = "--set=root.generate=false,tls.peer.generate=false"
 
 
 class Release:
@@ -34,6 +37,9 @@ class Release:
 
     def get(self, resource: str, api: str = "api/v1") -> Json:
         return node.get(f"/{api}/namespaces/{self.namespace}/{resource}")
+
+    def secret(self, name: str) -> dict[str, str]:
+        return {key: base64.b64decode(value).decode() for key, value in self.get(f"secrets/{name}")["data"].items()}
 
     def stateful_set(self) -> Json:
         return self.get("statefulsets/althing", "apis/apps/v1")

@@ -13,7 +13,7 @@ import machine
 import node
 import upgrades
 from machine import check, eventually, expect_failure, run
-from release import CHART, VARIANTS, Release
+from release import CHART, NO_CREDENTIALS, VARIANTS, Release
 
 ZONES = ["zone-a", "zone-b", "zone-c"]
 
@@ -46,6 +46,9 @@ REFUSALS = [
     ("ports.metrics.port=4000", "use that name for another port"),
     ("ports.redis.port=6379,ports.redis.tls=true", "ports.redis.tls needs tls.client.secretName"),
     ("ports.dns.port=8600,ports.dns.tls=true", "ports.dns cannot use TLS"),
+    ("ports.dns.port=8600,ports.dns.auth=none", "ports.dns has no users"),
+    ("root.generate=null", "set root.secretName, or root.generate: false"),
+    ("tls.peer.generate=null", "set tls.peer.secretName, or tls.peer.generate: false"),
     ("ports.gossip.port=8301", "needs gossip.secretName"),
     ("backup.continuous=true", "backup.continuous needs backup.to"),
     ("flags.data-dir=/tmp", "flags.data-dir: the chart sets this flag itself"),
@@ -79,6 +82,7 @@ def main() -> int:
         check_refusals()
         check_zones()
         upgrades.check_new_installations()
+        upgrades.check_generated_secrets()
         upgrades.check_latest_installation(released_chart(flags.released))
         upgrades.check_unsized_installation(released_chart(upgrades.UNSIZED_RELEASE))
     return 0
@@ -98,13 +102,14 @@ def check_variants(release: Release) -> None:
     variants = [[f"--values={file}"] for file in VARIANTS.glob("*.yaml")]
     apply = ["apply", "--server-side", "--dry-run=server", "--validate=strict", "--warnings-as-errors", "--filename=-"]
     for flags in ([], *variants):
-        run("helm", "lint", "--strict", CHART, "--set=image.repository=althing", *flags)
-        run("kubectl", *apply, stdin=release.helm("template", *flags))
+        for credentials in (NO_CREDENTIALS, NO_CREDENTIALS.replace("false", "true")):
+            run("helm", "lint", "--strict", CHART, "--set=image.repository=althing", credentials, *flags)
+            run("kubectl", *apply, stdin=release.helm("template", credentials, *flags))
     print(f"the defaults and {len(variants)} variants pass lint and the API server's strict validation")
 
 
 def check_extras(release: Release) -> None:
-    manifest = release.helm("template", f"--values={VARIANTS}/extras.yaml", "--show-only=templates/statefulset.yaml")
+    manifest = release.helm("template", NO_CREDENTIALS, f"--values={VARIANTS}/extras.yaml", "--show-only=templates/statefulset.yaml")
     user = (machine.CHECKOUT / "Containerfile").read_text().split("\nUSER ")[-1].split(":")[0]
     for path, expected in (EXTRAS | {"securityContext.runAsUser": user}).items():
         found = run("kubectl", "create", "--dry-run=server", f"--output=jsonpath={{.spec.template.spec.{path}}}", "--filename=-", stdin=manifest)
@@ -114,7 +119,7 @@ def check_extras(release: Release) -> None:
 
 def check_refusals() -> None:
     # On standard input, because a failure repeats its command, in which some of the reasons would then be found.
-    script = 'helm template store "$0" --set=image.repository=althing --set "$(cat)"'
+    script = f'helm template store "$0" --set=image.repository=althing {NO_CREDENTIALS} --set "$(cat)"'
     for values, reason in REFUSALS:
         expect_failure(partial(run, "sh", "-c", script, CHART, stdin=values), reason)
     print(f"{len(REFUSALS)} bad values are refused, each with its reason")

@@ -5,14 +5,15 @@ from pathlib import Path
 
 from machine import check, eventually, expect_failure, run
 from node import Json
-from release import Release
+from release import NO_CREDENTIALS, Release
 
 UNSCHEDULED = {"nodeSelector": {"no": "node"}}
 NO_VOLUMES = {"storage": {"className": "none"}}
-# Declines the one default that has changed the pods since those releases. Reused values lack it anyway.
+# Declines the one default that has changed the pods since release 0.4.0. Reused values lack it anyway.
 NO_DELAY = "--set=shutdownDelaySeconds=0"
 # Release 0.4.0, the last whose chart had volumes of a fixed size and no memory limit.
 UNSIZED_RELEASE = "4697c4e0"
+GENERATED = ["althing-root", "althing-peer-tls"]
 
 
 def check_new_installations() -> None:
@@ -33,35 +34,62 @@ def check_new_installations() -> None:
     print(f"{len(cases)} new installations get the volume of the sizing rule, and a memory limit unless they restore data or decline it")
 
 
+def check_generated_secrets() -> None:
+    release = Release("generated", {**UNSCHEDULED, **NO_VOLUMES})
+    release.helm("install")
+    installed, secrets = release.stateful_set()["spec"], [release.secret(name) for name in GENERATED]
+    flags = installed["template"]["spec"]["containers"][0]["args"]
+    for wanted in ("--initial-root-hash-file=/etc/althing/root/hash", "--peer-client-cert-auth", "--listen-peer-urls=https://0.0.0.0:2380"):
+        check(wanted in flags, f"a new installation lacks {wanted}")
+
+    def check_unchanged(step: str) -> None:
+        check([release.secret(name) for name in GENERATED] == secrets, f"{step} has changed a Secret")
+        check(release.stateful_set()["spec"]["template"]["spec"]["containers"][0]["args"] == flags, f"{step} has changed the flags")
+
+    release.helm("upgrade")
+    check_unchanged("an upgrade")
+    release.helm("upgrade", "--reuse-values")
+    check_unchanged("an upgrade with reused values")
+    eventually(lambda: release.get("persistentvolumeclaims/data-althing-0"))
+    run("helm", "uninstall", "althing", "--namespace", release.namespace)
+    release.helm("install")
+    check_unchanged("a new installation on the old volumes")
+    release.kubectl("delete", "secret", "althing-root")
+    expect_failure(lambda: release.helm("upgrade"), "would not take a new password")
+    print("a new installation gets a password for root and TLS for its peers, and keeps both over upgrades and a reinstallation")
+
+
 def stateful_set_in(manifests: str) -> Json:
     manifest = next(document for document in manifests.split("\n---\n") if "\nkind: StatefulSet\n" in document)
     return json.loads(run("kubectl", "patch", "--local", "--type=merge", "--patch={}", "--filename=-", "--output=json", stdin=manifest))
 
 
-def upgrade_unchanged(name: str, released_chart: Path, warnings: list[str]) -> Release:
+def upgrade_unchanged(name: str, released_chart: Path, warnings: list[str], *declined: str) -> Release:
     """Installs a released chart, and checks that an upgrade leaves its StatefulSet alone and prints `warnings`."""
     release = Release(name, {**UNSCHEDULED, **NO_VOLUMES, "ports": {"redis": {"port": 6379}}})
     release.helm("install", chart=released_chart)
     installed = release.stateful_set()["spec"]
     release.values["image"]["tag"] = installed["template"]["spec"]["containers"][0]["image"].rsplit(":", 1)[1]
     earlier = stateful_set_in(release.helm("template", chart=released_chart))["spec"]
-    now = stateful_set_in(release.helm("template", NO_DELAY))["spec"]
+    now = stateful_set_in(release.helm("template", NO_CREDENTIALS, *declined))["spec"]
     check(earlier == now, f"`helm template` has changed the StatefulSet from {earlier} to {now}")
-    for flags in (["--reuse-values"], [NO_DELAY]):
+    for flags in (("--reuse-values",), declined):
         notes = release.helm("upgrade", *flags)
         check(release.stateful_set()["spec"] == installed, f"an upgrade with {flags} has changed the StatefulSet")
         check(all(warning in notes for warning in warnings), f"the notes do not warn:\n{notes}")
+        names = {secret["metadata"]["name"] for secret in release.get("secrets")["items"]}
+        check(not names & set(GENERATED), f"an upgrade has generated Secrets: {names}")
         check(not release.get("networkpolicies", "apis/networking.k8s.io/v1")["items"], "an upgrade has added a NetworkPolicy")
     return release
 
 
 def check_latest_installation(released_chart: Path) -> None:
-    upgrade_unchanged("latest", released_chart, [])
-    print("an upgrade from the released chart leaves the StatefulSet as it is, with --reuse-values or without the shutdown delay")
+    upgrade_unchanged("latest", released_chart, ["ports.redis.auth: none"])
+    print("an upgrade from the released chart leaves the StatefulSet as it is, with or without --reuse-values")
 
 
 def check_unsized_installation(released_chart: Path) -> None:
-    release = upgrade_unchanged("existing", released_chart, ["would need 21Gi", "no memory limit"])
+    release = upgrade_unchanged("existing", released_chart, ["would need 21Gi", "no memory limit"], NO_DELAY)
     print("an upgrade from the chart of 0.4.0 leaves it as it is too, and warns")
 
     release.helm("upgrade", "--reset-values", chart=released_chart)

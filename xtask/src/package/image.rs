@@ -275,6 +275,11 @@ mod tests {
         assert_eq!(config["User"], "65532:65532");
         assert_eq!(config["WorkingDir"], "/var/lib/althing");
         assert_eq!(config["Entrypoint"], json!(["/usr/local/bin/althing"]));
+        assert_eq!(
+            config["Cmd"],
+            json!(["serve", "--data-dir=/var/lib/althing/data"]),
+            "it opens no port to others"
+        );
         assert_eq!(config["ExposedPorts"], json!({ "2379/tcp": {}, "2380/tcp": {} }));
     }
 

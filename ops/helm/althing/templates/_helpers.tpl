@@ -25,7 +25,7 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end }}
 
 {{- define "althing.peerScheme" -}}
-{{ empty .Values.tls.peer.secretName | ternary "http" "https" }}
+{{ empty (include "althing.peerSecret" .) | ternary "http" "https" }}
 {{- end }}
 
 {{/* The peer URL of a pod. Takes (list $ POD). */}}
@@ -56,8 +56,11 @@ and a pod that returns later must join.
 {{- with .Values.tls.client.secretName }}
 client-tls: {{ quote . }}
 {{- end }}
-{{- with .Values.tls.peer.secretName }}
+{{- with include "althing.peerSecret" . }}
 peer-tls: {{ quote . }}
+{{- end }}
+{{- with include "althing.rootSecret" . }}
+root: {{ quote . }}
 {{- end }}
 {{- with .Values.encryption.secretName }}
 encryption: {{ quote . }}
@@ -65,6 +68,11 @@ encryption: {{ quote . }}
 {{- with .Values.gossip.secretName }}
 gossip: {{ quote . }}
 {{- end }}
+{{- end }}
+
+{{/* The address of one of `ports`. Without `tls` it has the client port's. The images of earlier releases know http://, and not tcp://. */}}
+{{- define "althing.listenAddress" -}}
+{{ if kindIs "bool" .tls }}{{ .tls | ternary "tls://" "http://" }}{{ end }}0.0.0.0:{{ .port }}{{ with .auth }}?auth={{ . }}{{ end }}
 {{- end }}
 
 {{/* The Service ports for clients. Gossip is not among them: it goes to a pod's own address. */}}

@@ -43,6 +43,9 @@
   {{- if and $listener.tls (has $port (list "dns" "gossip")) }}
     {{- fail (printf "ports.%s cannot use TLS" $port) }}
   {{- end }}
+  {{- if and $listener.auth (has $port (list "dns" "gateway" "gossip")) }}
+    {{- fail (printf "ports.%s has no users, so auth would have no effect" $port) }}
+  {{- end }}
   {{- if and $listener.tls (not $.Values.tls.client.secretName) }}
     {{- fail (printf "ports.%s.tls needs tls.client.secretName" $port) }}
   {{- end }}
@@ -60,7 +63,7 @@
 
 {{- /* Of two variables with one name, Kubernetes would take the last. */}}
 {{- $variables := list "POD_NAME" "TMPDIR" "ALTHING_ENDPOINTS" }}
-{{- if (.Values.login).secretName }}{{ $variables = append $variables "ALTHING_USER" }}{{ end }}
+{{- if include "althing.loginSecret" . }}{{ $variables = append $variables "ALTHING_USER" }}{{ end }}
 {{- if .Values.tls.client.secretName }}{{ $variables = append $variables "ETCDCTL_CACERT" }}{{ end }}
 {{- if .Values.tls.client.requireCertificates }}{{ $variables = concat $variables (list "ETCDCTL_CERT" "ETCDCTL_KEY") }}{{ end }}
 {{- if (.Values.backup).to }}{{ $variables = append $variables "ETCD_BACKUP_TO" }}{{ end }}

@@ -9,7 +9,9 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "althing.labels" . | nindent 4 }}
 data:
-  # The next `helm upgrade` reads these three.
+  # The next `helm upgrade` reads these five.
+  generates-root: {{ include "althing.generatesRoot" . | quote }}
+  generates-peer-tls: {{ include "althing.generatesPeerTls" . | quote }}
   has-default-memory-limit: {{ include "althing.hasDefaultMemoryLimit" . | quote }}
   initial-members: {{ quote $initialMembers }}
   peer-urls: {{ include "althing.peerUrl" (list . "*") | quote }}

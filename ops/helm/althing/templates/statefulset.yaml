@@ -79,7 +79,7 @@ spec:
             # The kubelet has no client certificate, so the probes need a port without TLS.
             - --listen-metrics-urls=http://0.0.0.0:2381
             {{- range $port, $listener := .Values.ports }}
-            - --listen={{ $port }}={{ if $listener.tls }}tls://{{ end }}0.0.0.0:{{ $listener.port }}
+            - --listen={{ $port }}={{ include "althing.listenAddress" $listener }}
             {{- end }}
             {{- if .Values.tls.client.secretName }}
             - --cert-file=/etc/althing/client-tls/tls.crt
@@ -89,7 +89,10 @@ spec:
             - --trusted-ca-file=/etc/althing/client-tls/ca.crt
             - --client-cert-auth
             {{- end }}
-            {{- if .Values.tls.peer.secretName }}
+            {{- if $secrets.root }}
+            - --initial-root-hash-file=/etc/althing/root/hash
+            {{- end }}
+            {{- if include "althing.peerSecret" . }}
             - --peer-cert-file=/etc/althing/peer-tls/tls.crt
             - --peer-key-file=/etc/althing/peer-tls/tls.key
             - --peer-trusted-ca-file=/etc/althing/peer-tls/ca.crt
@@ -138,7 +141,7 @@ spec:
               value: /var/lib/althing
             - name: ALTHING_ENDPOINTS
               value: {{ $clientUrl }}
-            {{- with (.Values.login).secretName }}
+            {{- with include "althing.loginSecret" . }}
             - name: ALTHING_USER
               valueFrom:
                 secretKeyRef: { name: {{ quote . }}, key: user }
