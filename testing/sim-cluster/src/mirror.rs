@@ -69,6 +69,8 @@ impl Pair {
         });
         pair.open_ports_of(source);
         (0..members).try_for_each(|node| pair.mirror.revive(node))?;
+        // It has the source's `--backup-to`, if that has one.
+        eventually(|| pair.mirror.admin().run("begin-anew"))?;
         await_replicas(&pair.mirror.admin())?;
         // A fault could otherwise restart a member before the new cluster has raised its version by itself.
         eventually(|| pair.mirror.admin().run("upgrade finalize"))?;

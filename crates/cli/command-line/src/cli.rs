@@ -148,6 +148,8 @@ pub enum Command {
     /// Save, inspect and restore snapshots
     #[command(subcommand)]
     Snapshot(import::SnapshotCommand),
+    /// Let an empty cluster serve without restoring its backups
+    BeginAnew,
     /// Rebuild a cluster from one survivor after losing quorum
     RepairQuorum(repair::RepairArgs),
     /// Show an idea such as Paxos or a failover in the terminal
@@ -234,7 +236,7 @@ pub fn refuse_ignored_limits(matches: &ArgMatches) -> Result<(), Failure> {
         | ("fork", "resume" | "promote")
         | ("upgrade", "finalize")
         | ("mirror", "start" | "promote" | "forget")
-        | ("repair-quorum", _)
+        | ("repair-quorum" | "begin-anew", _)
             if !is_empty =>
         {
             let name = format!("althing {command} {action}");
@@ -278,7 +280,7 @@ fn uses(command: &str, option: &Arg) -> bool {
         "proxy" => option == "endpoints",
         "bench" => matches!(option, "endpoints" | "json"),
         "keyspace" | "automation" | "mirror" | "fork" | "upgrade" | "resource" | "user" | "token"
-        | "service" => option != "keyspace",
+        | "service" | "begin-anew" => option != "keyspace",
         _ => true,
     }
 }

@@ -10,6 +10,7 @@ mod automation;
 mod bench;
 mod cli;
 mod client;
+mod decision;
 mod demo;
 mod deploy;
 mod dev;
@@ -112,7 +113,7 @@ fn run(cli: Cli) -> Outcome {
         | Command::Endpoint { args, command: client::status::EndpointCommand::Status } => {
             block_on(Box::pin(client::status::run(&client.client()?, &args)))
         }
-        Command::Doctor(args) => block_on(Box::pin(doctor::run(&client.client()?, &args))),
+        Command::Doctor(args) => block_on(Box::pin(doctor::run(&client.client()?.as_operator(), &args))),
         Command::Operations(args) => block_on(Box::pin(operations::run(&client.client()?, &args))),
         Command::Trace(args) => block_on(Box::pin(trace::run(&client.client()?, &args))),
         Command::Members(args) => block_on(Box::pin(client::members::run(&client.client()?, &args))),
@@ -137,7 +138,12 @@ fn run(cli: Cli) -> Outcome {
         Command::Fallback(command) => block_on(Box::pin(fallback::run(&client.client()?, &command))),
         Command::Compare(args) => block_on(Box::pin(assess::compare(&client.client()?, &args))),
         Command::Import(args) => block_on(Box::pin(import::run(&client.client()?, &args))),
+        Command::Snapshot(command @ import::SnapshotCommand::Restore(_)) => {
+            let restore = async |client: &::client::Client| import::run_snapshot(client, &command).await;
+            block_on(Box::pin(decision::restoring(&client.client()?, restore)))
+        }
         Command::Snapshot(command) => block_on(Box::pin(import::run_snapshot(&client.client()?, &command))),
+        Command::BeginAnew => block_on(Box::pin(decision::begin_anew(&client.client()?))),
         Command::RepairQuorum(args) => repair::run(&args),
         Command::Demo(args) => demo::run(&args),
         Command::Sim(args) => sim_cli::run(&args, client.json),

@@ -45,7 +45,7 @@ fn check_config(settings: &Settings, config: &Config) -> Result<(), Failure> {
         && let Some(lack) = Destination::check(&backup.destination)?
     {
         settings.warn(format!(
-            "{} would serve, but write no backups: {}",
+            "{} would wait if its cluster is new, and write no backups: {}",
             config.members.name,
             with_sources(&lack)
         ));

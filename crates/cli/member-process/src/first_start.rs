@@ -1,4 +1,5 @@
 //! What a new cluster does before it serves its first client: `--restore-from`, and then `--initial-root-hash-file`.
+//! Without the former, it may then have to [wait beside its backups](super::own_backups), in a start of its own.
 //!
 //! ```text
 //!   empty data directory ──▶ marked; runs without client ports ──▶ restored ──▶ authentication on ──▶ unmarked; restarts, and serves
@@ -14,22 +15,24 @@ use std::path::Path;
 
 use config::Config;
 use config::settings::Settings;
+use config::undecided::Undecided;
 use keyspaces::{KeyspaceError, Keyspaces};
 use member::Context;
 use report::failure::Failure;
 use serving::client_port::ListenerKind;
 
 use super::initial_root::{self, InitialRoot};
+use super::own_backups;
 use super::restore_from::Restore;
 
-/// The work that this member waits for.
+/// The work that this member waits for. With neither part, it waits for a decision.
 pub struct Pending {
     restore: Option<Restore>,
     root: Option<InitialRoot>,
 }
 
 impl Pending {
-    /// `None` if the member can serve at once. Writes nothing.
+    /// `None` if the settings ask for no work. Writes nothing.
     pub fn find(settings: &Settings, config: &Config) -> Result<Option<Pending>, Failure> {
         let (restore, root) = (Restore::find(settings, config)?, InitialRoot::find(settings, config)?);
         Ok((restore.is_some() || root.is_some()).then_some(Pending { restore, root }))
@@ -45,7 +48,9 @@ impl Pending {
             false => unmark(&marker)?,
         }
         sim_hooks::planted!(FirstStartIsNotMarked => unmark(&marker)?);
-        let Some(pending) = &mut found else { return Ok(None) };
+        let restores = found.as_ref().is_some_and(|pending| pending.restore.is_some());
+        config.undecided = own_backups::begin(config, restores)?;
+        let Some(pending) = &mut found else { return Ok(Pending::decision(settings, config)) };
         config.listen_client.retain(|(_, kind)| *kind == ListenerKind::Metrics);
         (config.ports, config.backup, config.jwt) = Default::default();
         config.awaits = Some("authentication is not on yet");
@@ -56,8 +61,28 @@ impl Pending {
         Ok(found)
     }
 
-    /// Returns once the member may serve clients.
+    /// The client port stays open for the operator's commands, so this comes after authentication is on.
+    fn decision(settings: &Settings, config: &mut Config) -> Option<Pending> {
+        if !config.undecided.as_ref().is_some_and(Undecided::must_wait) {
+            return None;
+        }
+        if !settings.text("restore-from").trim().is_empty() {
+            tracing::warn!(
+                "--restore-from acts only on empty data directories, and this member has started without it"
+            );
+        }
+        (config.ports, config.backup) = Default::default();
+        config.awaits = Some(
+            "the cluster is empty beside its backups, and waits for `althing snapshot restore` or `althing begin-anew`",
+        );
+        Some(Pending { restore: None, root: None })
+    }
+
+    /// Returns once the member must restart.
     pub async fn finish(&self, context: &Context) -> Result<(), Failure> {
+        if self.restore.is_none() && self.root.is_none() {
+            return own_backups::wait(context).await;
+        }
         context.ready().await;
         if let Some(restore) = &self.restore {
             restore.finish(context).await?;
@@ -97,7 +122,7 @@ pub(super) fn mark(marker: &Path) -> Result<(), Failure> {
     created.map_err(|error| Failure::new(format_args!("cannot create {}: {error}", marker.display())))
 }
 
-fn unmark(marker: &Path) -> Result<(), Failure> {
+pub(super) fn unmark(marker: &Path) -> Result<(), Failure> {
     if !marker.exists() {
         return Ok(());
     }

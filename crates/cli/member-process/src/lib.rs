@@ -4,6 +4,7 @@ mod check;
 mod first_start;
 mod initial_root;
 mod join;
+mod own_backups;
 mod planted;
 mod rehearsal;
 mod restore_from;

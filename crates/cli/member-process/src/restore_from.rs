@@ -256,7 +256,7 @@ async fn is_restored(context: &Context) -> Option<bool> {
 }
 
 /// A restore that is interrupted at its very end leaves its user behind. `None` without a quorum.
-async fn remove_temporary_users(context: &Context) -> Option<()> {
+pub(super) async fn remove_temporary_users(context: &Context) -> Option<()> {
     let default = context.keyspaces.default_store();
     for (name, _) in default.reader().by(Caller::Server).users().ok()? {
         if name.starts_with(restore::USER_PREFIX) {

@@ -26,6 +26,7 @@ use serving::client_port::ListenerKind;
 
 use super::first_start::Pending;
 use super::join::{self, ReadLogin};
+use super::own_backups;
 
 /// What a process ends with whose member was removed: restarting it is of no use.
 const EXIT_REMOVED: u8 = 3;
@@ -106,8 +107,12 @@ fn start_logging(settings: &Settings) -> Result<(), Failure> {
 async fn serve(mut member: Member, config: &Config, pending: Option<Pending>, host: Host) -> Outcome {
     let context = member.context().clone();
     let announced = async {
+        let must_wait = own_backups::is_contradicted(&context).await?;
         if let Some(pending) = &pending {
             return pending.finish(&context).await;
+        }
+        if must_wait {
+            return Ok(());
         }
         if context.ready().await {
             announce(config);
@@ -119,7 +124,7 @@ async fn serve(mut member: Member, config: &Config, pending: Option<Pending>, ho
         fault = member.failed() => return Err(ended(member, fault, config, host.restart).await),
         prepared = announced => {
             prepared?;
-            tracing::info!("the new cluster is prepared: restarting to serve clients");
+            tracing::info!("this step of the new cluster's first start is done: restarting");
             std::mem::forget(member.stop().await);
             return Err(Failure::new(format_args!("this process cannot restart itself: {}", (host.restart)())).next("start the member again"));
         }

@@ -127,7 +127,7 @@ fn drill(site: &mut Site) -> anyhow::Result<()> {
     flags.push(key_file.clone());
     let mut drill = Cluster::plan_at(&althing, &[DRILL_PORTS])?.with_flags(&flags);
     place(&mut drill, 1)?;
-    drill.spawn(0)?;
+    let mut drill = drill.begun_anew()?;
     eventually(|| {
         sleep(POLL_INTERVAL);
         drill.althing(0).run(&format!("put {KEY} drill"))

@@ -39,6 +39,13 @@ pub enum Contacts {
     Current,
 }
 
+/// Whether a start has `--moved-to` with its own address.
+#[derive(Clone, Copy)]
+pub enum Move {
+    Confirmed,
+    Unconfirmed,
+}
+
 /// A process is killed when its handle is dropped.
 pub struct Fleet<'a> {
     site: &'a mut Site,
@@ -66,7 +73,7 @@ impl<'a> Fleet<'a> {
             Fleet { site, processes, initial_urls, disks, old_disks, raced, addresses, copies: 0 };
         for node in members {
             fleet.site.end(node, Signal::TERM)?;
-            fleet.start(node, Contacts::Current)?;
+            fleet.start_as(node, Contacts::Current, Move::Unconfirmed)?;
         }
         Ok(fleet)
     }
@@ -97,7 +104,11 @@ impl<'a> Fleet<'a> {
     }
 
     pub fn start(&mut self, node: usize, contacts: Contacts) -> anyhow::Result<()> {
-        let process = self.launch(node, contacts)?;
+        self.start_as(node, contacts, Move::Confirmed)
+    }
+
+    pub fn start_as(&mut self, node: usize, contacts: Contacts, how: Move) -> anyhow::Result<()> {
+        let process = self.launch(node, contacts, how)?;
         self.processes.insert(node, process);
         self.old_disks.remove(&node);
         self.raced.remove(&node);
@@ -129,17 +140,17 @@ impl<'a> Fleet<'a> {
     ) -> anyhow::Result<(Box<dyn Control>, SocketAddr)> {
         let own = Vec::from_iter(self.all().map(|node| self.place(node)));
         self.all().for_each(|node| self.set_place(node, places[node].clone()));
-        let process = self.launch(node, Contacts::Current);
+        let process = self.launch(node, Contacts::Current, Move::Confirmed);
         let address = self.site.cluster.nodes[node].address("default");
         self.all().for_each(|node| self.set_place(node, own[node].clone()));
         Ok((process?, address))
     }
 
     /// Starts a second process of a member, which advertises the address of `place`.
-    pub fn start_copy(&mut self, node: usize, place: &Place) -> anyhow::Result<Box<dyn Control>> {
+    pub fn start_copy(&mut self, node: usize, place: &Place, how: Move) -> anyhow::Result<Box<dyn Control>> {
         let own = self.place(node);
         self.set_place(node, place.clone());
-        let process = self.launch(node, Contacts::Current);
+        let process = self.launch(node, Contacts::Current, how);
         self.set_place(node, own);
         process
     }
@@ -217,7 +228,7 @@ impl<'a> Fleet<'a> {
         Ok(place)
     }
 
-    fn launch(&self, node: usize, contacts: Contacts) -> anyhow::Result<Box<dyn Control>> {
+    fn launch(&self, node: usize, contacts: Contacts, how: Move) -> anyhow::Result<Box<dyn Control>> {
         let cluster = &self.site.cluster;
         let is_known = |other: usize| match contacts {
             Contacts::Initial => other == node,
@@ -236,6 +247,9 @@ impl<'a> Fleet<'a> {
         let list =
             flags.iter().position(|flag| flag == "--initial-cluster").context("no --initial-cluster")? + 1;
         flags[list] = Vec::from_iter(self.all().filter_map(entry)).join(",");
+        if let Move::Confirmed = how {
+            flags.push(format!("--moved-to={}", cluster.peer_url(node)));
+        }
         Launcher.start(&cluster.nodes[node], flags)
     }
 

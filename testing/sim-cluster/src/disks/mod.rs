@@ -14,13 +14,13 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use cluster::wait::eventually;
+use cluster::wait::{eventually, eventually_within};
 use operator::Machines;
 use rustix::process::Signal;
 use sim_kernel::random::millis_between;
 use types::Rng;
 
-use self::fleet::{Contacts, Fleet};
+use self::fleet::{Contacts, Fleet, Move};
 use self::ledger::Ledger;
 use crate::journal;
 use crate::mix::{Feature, rng_of};
@@ -34,11 +34,13 @@ const FOUND_OLD: &str = "a disk is found to be old";
 const ELECTIONS: Duration = Duration::from_secs(6);
 /// Long enough for a heartbeat after a write, and for a second process to be refused.
 const A_WHILE: Duration = Duration::from_secs(3);
+/// A start asks each peer whether the move is confirmed, and some addresses are silent.
+const REFUSED_WITHIN: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(500);
 
 type Step = fn(&mut Run<'_>, usize) -> anyhow::Result<()>;
 
-const STEPS: [(&str, Step); 10] = [
+const STEPS: [(&str, Step); 12] = [
     ("restarts", restart),
     ("moves", move_alone),
     ("swaps its address, and swaps back", swap_and_back),
@@ -49,6 +51,8 @@ const STEPS: [(&str, Step); 10] = [
     ("loses entries to a snapshot", revert_entries),
     ("loses a start to a snapshot, and meets members that lag", revert_among_laggards),
     ("is down while images of all members boot", boot_images),
+    ("is down while a copy starts that nobody has confirmed", start_unconfirmed_copy),
+    ("moves after `members update`", move_after_update),
 ];
 
 struct Run<'a> {
@@ -158,15 +162,41 @@ impl Run<'_> {
 fn restart(run: &mut Run<'_>, node: usize) -> anyhow::Result<()> {
     run.stop(node)?;
     for _ in 0..run.rng.between(1, 4) {
-        run.fleet.start(node, Contacts::Initial)?;
+        run.fleet.start_as(node, Contacts::Initial, Move::Unconfirmed)?;
         let most_ms = pick(&mut run.rng, &[5, 50, 1_000]);
         sleep(millis_between(&mut run.rng, 0, most_ms));
         run.fleet.lose_power(node)?;
     }
-    run.fleet.start(node, Contacts::Initial)
+    run.fleet.start_as(node, Contacts::Initial, Move::Unconfirmed)
 }
 
-/// Nobody is told, and the old machine may boot again.
+/// The copy ends before it has met a peer, so the original returns with a disk that is not old.
+fn start_unconfirmed_copy(run: &mut Run<'_>, node: usize) -> anyhow::Result<()> {
+    run.stop(node)?;
+    let place = run.fleet.copy_to_new_machine(&run.fleet.place(node).data)?;
+    let mut copy = run.fleet.start_copy(node, &place, Move::Unconfirmed)?;
+    let status = eventually_within(REFUSED_WITHIN, || {
+        sleep(POLL);
+        copy.exit_status()?.context("a copy runs at a new address, and nobody has confirmed a move")
+    })?;
+    ensure!(status.code() == Some(1), "the copy ended with {status}");
+    run.fleet.start_as(node, Contacts::Initial, Move::Unconfirmed)
+}
+
+/// The member is down for the command, and learns of it from a peer. PBFT has no changes of membership.
+fn move_after_update(run: &mut Run<'_>, node: usize) -> anyhow::Result<()> {
+    if run.fleet.site().setup.has(Feature::Bft) {
+        return move_alone(run, node);
+    }
+    run.stop(node)?;
+    run.fleet.move_to_new_machine(node, &run.fleet.place(node).data)?;
+    let (site, name) = (run.fleet.site(), run.fleet.name(node));
+    let update = format!("members update {name} --peer-urls {}", site.cluster.peer_url(node));
+    eventually(|| site.admin().run(&update))?;
+    run.fleet.start_as(node, Contacts::Current, Move::Unconfirmed)
+}
+
+/// No other member is told, and the old machine may boot again.
 fn move_alone(run: &mut Run<'_>, node: usize) -> anyhow::Result<()> {
     run.stop(node)?;
     let old = run.fleet.place(node);
@@ -174,7 +204,7 @@ fn move_alone(run: &mut Run<'_>, node: usize) -> anyhow::Result<()> {
     run.fleet.start(node, Contacts::Initial)?;
     if run.rng.below(2) == 0 {
         run.check()?;
-        let _stale = run.fleet.start_copy(node, &old)?;
+        let _stale = run.fleet.start_copy(node, &old, Move::Unconfirmed)?;
         run.check_undisturbed(node)?;
     }
     Ok(())
@@ -227,7 +257,7 @@ fn return_beside_frozen(run: &mut Run<'_>, node: usize) -> anyhow::Result<()> {
 fn clone_beside_original(run: &mut Run<'_>, node: usize) -> anyhow::Result<()> {
     let snapshot = run.fleet.snapshot(node)?;
     let place = run.fleet.copy_to_new_machine(&snapshot)?;
-    let _clone = run.fleet.start_copy(node, &place)?;
+    let _clone = run.fleet.start_copy(node, &place, Move::Confirmed)?;
     run.check_undisturbed(node)?;
     run.stop(node)?;
     sleep(A_WHILE);
@@ -247,7 +277,7 @@ fn clone_without_original(run: &mut Run<'_>, node: usize) -> anyhow::Result<()> 
     run.fleet.start_on_old_disk(node)?;
     run.check()?;
     if run.rng.below(2) == 0 {
-        let _original = run.fleet.start_copy(node, &original)?;
+        let _original = run.fleet.start_copy(node, &original, Move::Unconfirmed)?;
         return run.check_undisturbed(node);
     }
     run.stop(node)?;

@@ -1,11 +1,14 @@
 //! Further clusters, each in a subnet of its own, and the links between them.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use cluster::wait::eventually;
 use event_schema::Kind;
 use operator::Machines;
+use rustix::process::Signal;
 use sim_env::CONTROLLER_IP;
 use types::sync::lock;
 
@@ -57,15 +60,18 @@ impl Sites {
         Site::in_subnet(setup, self.next_subnet - 1)
     }
 
-    /// Starts an empty cluster with the settings of `like`, on new machines.
+    /// Starts an empty cluster with the settings of `like`, on new machines. Beside backups, it begins anew.
     pub fn start(&mut self, like: &Site, members: usize) -> anyhow::Result<Site> {
         let mut setup = empty_setup(like, members);
         setup.mix.features.retain(|feature| *feature != Feature::Zones);
-        started(self.lay_out(setup)?)
+        let mut site = self.lay_out(setup)?;
+        launch(&mut site)?;
+        begun_anew(site)
     }
 }
 
 /// Starts an empty cluster on the machines of a lost one, with new disks. It has the same names and addresses.
+/// Beside backups, it waits for their restore.
 pub fn start_in_place(lost: &Site, members: usize) -> anyhow::Result<Site> {
     let mut site = Site::in_subnet(empty_setup(lost, members), lost.subnet())?;
     for (new, old) in site.cluster.nodes.iter_mut().zip(&lost.cluster.nodes) {
@@ -73,7 +79,7 @@ pub fn start_in_place(lost: &Site, members: usize) -> anyhow::Result<Site> {
         let stays = |flag: &&String| **flag != initial_root::flag() && !flag.starts_with("--listen=");
         new.flags = old.flags.iter().filter(stays).cloned().collect();
     }
-    started(site)
+    if launch(&mut site)? { Ok(site) } else { begun_anew(site) }
 }
 
 /// Leads the connections of `from` to the addresses of `old` to the machines of `new`, as a changed name does.
@@ -97,8 +103,30 @@ fn empty_setup(like: &Site, members: usize) -> Setup {
     setup
 }
 
-fn started(mut site: Site) -> anyhow::Result<Site> {
-    (0..site.setup.members).try_for_each(|node| site.revive(node))?;
+/// Starts the members, and returns whether their directory for backups holds some. They must then wait, even after a crash.
+fn launch(site: &mut Site) -> anyhow::Result<bool> {
+    let flags = site.cluster.flags(0);
+    let directory = flags.iter().find_map(|flag| fs::read_dir(flag.strip_prefix("--backup-to=")?).ok());
+    let has_backups = directory.into_iter().flatten().flatten().any(|entry| entry.path().is_dir());
+    let members = 0..site.setup.members;
+    members.clone().try_for_each(|node| site.revive(node))?;
+    if has_backups {
+        members.clone().try_for_each(|node| site.cluster.wait_until_undecided(node))?;
+        let victim = site.rng.below(members.end as u64) as usize;
+        match site.rng.below(2) {
+            0 => site.lose_power(victim, Duration::ZERO)?,
+            _ => site.end(victim, Signal::KILL)?,
+        }
+        site.revive(victim)?;
+        members.into_iter().try_for_each(|node| site.cluster.wait_until_undecided(node))?;
+        journal::note(None, "checked", "the empty cluster waits beside its backups");
+    }
+    Ok(has_backups)
+}
+
+/// The command changes nothing in a cluster that does not wait.
+fn begun_anew(mut site: Site) -> anyhow::Result<Site> {
+    eventually(|| site.admin().run("begin-anew"))?;
     await_members(&mut site)?;
     eventually(|| site.admin().run("upgrade finalize"))?;
     Ok(site)

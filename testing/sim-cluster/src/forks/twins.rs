@@ -29,7 +29,7 @@ const DETECTION_LIMIT: Duration = Duration::from_secs(30);
 /// Several scans of the databases.
 const SCAN_TIME: Duration = Duration::from_secs(7);
 
-/// A copy of one member's disk, on another machine.
+/// A copy of one member's disk, on another machine. An operator wrongly confirms it as a move, or it would not even start.
 pub struct MemberCopy {
     ip: Ipv4Addr,
     flags: Vec<String>,
@@ -47,7 +47,9 @@ impl MemberCopy {
             (sim_env::host_name(original.ip), sim_env::host_name(ip)),
         ];
         let moved = |flag: String| replacements.iter().fold(flag, |flag, (old, new)| flag.replace(old, new));
-        Ok(MemberCopy { ip, flags: site.cluster.flags(node).into_iter().map(moved).collect() })
+        let mut flags = Vec::from_iter(site.cluster.flags(node).into_iter().map(moved));
+        flags.push(moved(format!("--moved-to={}", site.cluster.peer_url(node))));
+        Ok(MemberCopy { ip, flags })
     }
 
     /// Like a cloned machine whose configuration nobody has edited, the copy advertises the original's addresses.

@@ -20,7 +20,7 @@ pub const GROUPS: &[(&str, &[&str])] = &[
     ),
     (
         "Backup and migration",
-        &["snapshot", "assess", "import", "compare", "fallback", "repair-quorum", "fork"],
+        &["snapshot", "assess", "import", "compare", "fallback", "begin-anew", "repair-quorum", "fork"],
     ),
     ("Access control", &["user", "role", "token", "auth"]),
     ("Simulation and benchmarks", &["demo", "sim", "lab", "bench"]),
