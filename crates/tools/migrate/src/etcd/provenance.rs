@@ -1,6 +1,5 @@
 //! Tells a snapshot that Althing has written from one of etcd's.
 
-use std::io;
 use std::path::Path;
 
 use backup_files::file::unreadable;
@@ -9,25 +8,14 @@ use encryption::{FileReader, Keyring};
 use report::failure::Failure;
 use types::with_sources;
 
+use super::snapshot::Contents;
+
 /// Where a snapshot is from.
 pub(super) struct Provenance {
     /// Whether Althing has written it. It is then a backup, whose cluster may have handed out later revisions.
     pub is_own: bool,
     /// The other keyspaces of its cluster, if etcd's API has given it for `default`.
     pub omitted: Vec<String>,
-}
-
-#[derive(Debug)]
-struct Contents(FileReader);
-
-impl bbolt::Source for Contents {
-    fn size(&self) -> io::Result<u64> {
-        Ok(self.0.size())
-    }
-
-    fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        self.0.read_exact_at(buffer, offset)
-    }
 }
 
 impl Provenance {

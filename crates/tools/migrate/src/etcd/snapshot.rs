@@ -47,7 +47,7 @@ pub(super) type Digest = [u8; 16];
 pub(super) struct Snapshot {
     /// What messages call it.
     name: String,
-    pub(super) database: Database,
+    database: Database,
     pub summary: Summary,
     pub leases: Vec<Lease>,
     pub auth: Auth,
@@ -75,7 +75,7 @@ pub(super) struct Summary {
 
 /// A file's contents, decrypted as they are read.
 #[derive(Debug)]
-struct Contents(FileReader);
+pub(super) struct Contents(pub FileReader);
 
 impl bbolt::Source for Contents {
     fn size(&self) -> io::Result<u64> {
@@ -279,7 +279,7 @@ impl Snapshot {
         self.value(bucket, key)?.map(|value| value.first_chunk().copied().ok_or_else(short)).transpose()
     }
 
-    pub(super) fn value(&self, bucket: &str, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>, Failure> {
+    fn value(&self, bucket: &str, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>, Failure> {
         for row in self.checked(self.database.bucket(bucket))? {
             let (found, value) = self.checked(row)?;
             if found == key.as_ref() {
@@ -289,7 +289,7 @@ impl Snapshot {
         Ok(None)
     }
 
-    pub(super) fn checked<T>(&self, result: Result<T, BboltError>) -> Result<T, Failure> {
+    fn checked<T>(&self, result: Result<T, BboltError>) -> Result<T, Failure> {
         result.map_err(|error| invalid(&self.name, with_sources(&error)))
     }
 }
