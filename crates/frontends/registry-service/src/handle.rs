@@ -12,7 +12,7 @@ use metrics::Counter;
 use registry_catalog::{Catalog, Key, Node, Status};
 use service_kit::{ApiError, Host, Outbound};
 use serving::Shutdown;
-use sim_hooks::reached;
+use sim_hooks::{planted, reached};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -250,11 +250,30 @@ impl Registry {
         wait_for(&self.state, holds).await
     }
 
-    /// Waits until a topic's index exceeds `seen`.
+    /// Whether a client that has `seen` one index must be told of a topic that has `index` now.
+    ///
+    /// A restore or a repair takes rows back to older indexes. A client that is ahead of its topic, and behind that fork, holds an answer
+    /// of the lost history.
+    pub(crate) fn is_outdated(&self, seen: Revision, index: Revision) -> bool {
+        planted!(QueryOutlivesItsHistory => return index > seen);
+        index > seen || index.max(1) < seen && seen < self.fork_revision()
+    }
+
+    /// 0 in an agent, whose copy has no such row, and while `system` cannot be read. A query then waits for a change or for its time-out.
+    fn fork_revision(&self) -> Revision {
+        let Backend::Member(host) = &self.backend else { return 0 };
+        let revision = host.system().and_then(|system| Ok(system.fork_revision()?));
+        revision.unwrap_or_else(|error| {
+            tracing::debug!(%error, "cannot tell whether a blocking query is of a lost history");
+            0
+        })
+    }
+
+    /// Waits until a client that has `seen` this index of a topic is [outdated](Registry::is_outdated).
     pub(crate) async fn wait_for_change(&self, topic: &Topic, seen: Revision) -> Arc<State> {
         loop {
             let subscription = self.watchers.subscribe(topic);
-            if let Some(state) = self.loaded().filter(|state| topic.index(state) > seen) {
+            if let Some(state) = self.loaded().filter(|state| self.is_outdated(seen, topic.index(state))) {
                 return state;
             }
             subscription.changed().await;

@@ -17,4 +17,6 @@ sim_hooks::bugs! {
     OrphanedNodeStays,
     /// A passing TTL check is critical after a restart of its member or agent
     RestartForgetsTtlResults,
+    /// A blocking query with an index of a lost history waits on, although its key has gone back to an older value
+    QueryOutlivesItsHistory,
 }

@@ -292,7 +292,7 @@ impl<'r> Call<'r> {
         let interrupted = self.registry.interrupted(freshness(self.has("stale")));
         let mut state = self.state().await?;
         let mut index = topic.index(&state);
-        if seen > 0 && index <= seen {
+        if seen > 0 && !self.registry.is_outdated(seen, index) {
             // A waiting query must not keep old rows in memory.
             drop(state);
             self.note_blocking();
