@@ -91,6 +91,7 @@ impl StateMachine for Machine {
         }
         let (header, mut state) = loader.finish()?;
         state.is_current = header.data_version().has(Feature::CurrentZooKeeper);
+        state.records_forks = header.data_version().has(Feature::ZooKeeperForks);
         let mut shared = self.replica.lock();
         std::mem::swap(&mut shared.state, &mut state);
         shared.dropped = None;
@@ -111,7 +112,7 @@ impl StateMachine for Machine {
                 clients.abort_all(CloseReason::StateReplaced);
             }
             MirrorChange::Load { records, source } => return Ok(Loader::extend(state, records, source)),
-            MirrorChange::Open { bump: Some(bump), .. } => state.zxid = bump.raise(state.zxid),
+            MirrorChange::Open { bump: Some(bump), .. } => state.fork(bump.raise(state.zxid)),
             MirrorChange::Loaded | MirrorChange::Open { bump: None, .. } => {}
         }
         Ok(true)

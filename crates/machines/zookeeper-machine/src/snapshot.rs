@@ -25,6 +25,7 @@ const UPLOAD: Space = Space(4);
 pub struct Snapshot {
     header: Record,
     contents: Export,
+    fork_zxid: Zxid,
     last_session: SessionId,
     upload: Upload,
 }
@@ -34,6 +35,7 @@ impl Snapshot {
         Snapshot {
             header,
             contents: Export::of(state),
+            fork_zxid: state.fork_zxid,
             last_session: state.last_session,
             upload: state.upload.clone(),
         }
@@ -45,6 +47,10 @@ impl Snapshot {
             out.long(self.last_session);
             out.long(self.upload.id.cast_signed());
             out.bool(self.upload.is_loaded);
+            // Only from version 8, so that older states keep their digests.
+            if self.fork_zxid != 0 {
+                out.long(self.fork_zxid);
+            }
         })
     }
 
@@ -101,7 +107,7 @@ fn record(space: Space, key: &[u8], fill: impl FnOnce(&mut Vec<u8>)) -> Record {
 
 /// A record other than the header, decoded.
 enum Row {
-    Counters { zxid: Zxid, last_session: SessionId, upload: Upload },
+    Counters { zxid: Zxid, last_session: SessionId, upload: Upload, fork_zxid: Zxid },
     Session(ImageSession, ConnectionId),
     Node(ImageNode),
     Part(Bytes),
@@ -119,6 +125,7 @@ impl Row {
                     is_loaded: input.bool()?,
                     parts: Vec::new(),
                 },
+                fork_zxid: if input.rest().is_empty() { 0 } else { input.long()? },
             }),
             SESSIONS => {
                 Ok(Row::Session(ImageSession::decode(input)?, ConnectionId(input.long()?.cast_unsigned())))
@@ -154,8 +161,9 @@ impl Loader {
         }
         let state = &mut self.state;
         match Row::decode(record).map_err(unusable)? {
-            Row::Counters { zxid, last_session, upload } => {
-                (state.zxid, state.last_session, state.upload) = (zxid, last_session, upload);
+            Row::Counters { zxid, last_session, upload, fork_zxid } => {
+                (state.zxid, state.fork_zxid) = (zxid, fork_zxid);
+                (state.last_session, state.upload) = (last_session, upload);
             }
             Row::Session(ImageSession { id, timeout_ms, password }, owner) => {
                 state.sessions.insert(id, Session { password, timeout_ms, owner });
@@ -174,7 +182,11 @@ impl Loader {
         }
         let is_loaded = records.iter().try_for_each(|record| loader.load(record)).is_ok();
         loader.header.into_iter().for_each(|loaded| *header = loaded);
-        *state = State { is_current: header.version.has(Feature::CurrentZooKeeper), ..loader.state };
+        *state = State {
+            is_current: header.version.has(Feature::CurrentZooKeeper),
+            records_forks: header.version.has(Feature::ZooKeeperForks),
+            ..loader.state
+        };
         is_loaded
     }
 

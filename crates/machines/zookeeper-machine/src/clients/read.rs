@@ -3,8 +3,8 @@
 use super::watches::{Kinds, Watches};
 use crate::data::{CONFIG, Credentials, Tree, visible_acl};
 use crate::protocol::{
-    Acl, Encode, ErrorCode, EventKind, Read, SetWatches, Stat, permission, put_multi_end, put_multi_error,
-    put_multi_header,
+    Acl, Encode, ErrorCode, EventKind, Read, SetWatches, Stat, Zxid, permission, put_multi_end,
+    put_multi_error, put_multi_header,
 };
 use crate::renewal::{Claim, ConnectionId};
 
@@ -69,7 +69,13 @@ impl Lookup<'_> {
     }
 
     /// Sets a client's watches again, and returns the events for those that would have fired since it last saw the nodes.
-    pub(super) fn restore_watches<'p>(&mut self, set: &'p SetWatches<'_>) -> Vec<(EventKind, &'p str)> {
+    pub(super) fn restore_watches<'p>(
+        &mut self,
+        set: &'p SetWatches<'_>,
+        fork_zxid: Zxid,
+    ) -> Vec<(EventKind, &'p str)> {
+        // A fork takes nodes back to older zxids, so a node's own zxid does not show whether it differs from what the client saw.
+        let has_forked = set.zxid < fork_zxid;
         let mut missed = Vec::new();
         let (nodes, credentials) = (self.tree.nodes(), self.credentials);
         let rights = &credentials.rights;
@@ -88,7 +94,8 @@ impl Lookup<'_> {
         for path in &set.data {
             // No zxid says when the members last changed.
             let is_config = *path == CONFIG && !self.ensemble.is_empty();
-            let changed = |mzxid| (mzxid > set.zxid || is_config).then_some(EventKind::DataChanged);
+            let changed =
+                |mzxid| (mzxid > set.zxid || has_forked || is_config).then_some(EventKind::DataChanged);
             restore(
                 path,
                 Kinds::DATA,
@@ -99,7 +106,7 @@ impl Lookup<'_> {
             restore(path, Kinds::DATA, nodes.get(path).map(|_| EventKind::Created));
         }
         for path in &set.child {
-            let changed = |pzxid| (pzxid > set.zxid).then_some(EventKind::ChildrenChanged);
+            let changed = |pzxid| (pzxid > set.zxid || has_forked).then_some(EventKind::ChildrenChanged);
             restore(
                 path,
                 Kinds::CHILDREN,

@@ -272,7 +272,7 @@ impl Clients {
             ensemble: &self.ensemble,
         };
         if let Read::SetWatches(set) = read {
-            let missed = lookup.restore_watches(set);
+            let missed = lookup.restore_watches(set, state.fork_zxid);
             planted!(ForgetsMissedEvents in self.bugs => let missed = Vec::new());
             self.events_sent += missed.len() as u64;
             missed.into_iter().for_each(|(kind, path)| link.event(kind, path, None));

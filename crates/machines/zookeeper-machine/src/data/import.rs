@@ -111,7 +111,7 @@ impl State {
         }
         self.tree = tree;
         self.sessions.extend(sessions);
-        self.zxid = self.zxid.max(image.zxid) + 1;
+        self.fork(self.zxid.max(image.zxid) + 1);
         Ok(())
     }
 }

@@ -15,11 +15,16 @@ pub(crate) struct State {
     pub(crate) sessions: Sessions,
     /// That of the last write.
     pub(crate) zxid: Zxid,
+    /// That with which the last restore, import, repair or forced promotion went on; 0 if there was none. A client that has seen only
+    /// lower ones may remember writes that are lost.
+    pub(crate) fork_zxid: Zxid,
     /// The last id that was given to a session.
     pub(crate) last_session: SessionId,
     pub(crate) upload: Upload,
     /// Whether the group has `Feature::CurrentZooKeeper`. Without it, it behaves as ZooKeeper 3.8.0 and counts no quotas.
     pub(crate) is_current: bool,
+    /// Whether the group has `Feature::ZooKeeperForks`.
+    pub(crate) records_forks: bool,
 }
 
 pub(crate) type Sessions = OrdMap<SessionId, Session>;
@@ -48,9 +53,11 @@ impl Default for State {
             tree,
             sessions: Sessions::new(),
             zxid: 0,
+            fork_zxid: 0,
             last_session: 0,
             upload: Upload::default(),
             is_current: false,
+            records_forks: false,
         }
     }
 }
@@ -61,6 +68,15 @@ impl State {
         if !self.is_current && version.has(Feature::CurrentZooKeeper) {
             self.is_current = true;
             self.tree.recount_quotas();
+        }
+        self.records_forks |= version.has(Feature::ZooKeeperForks);
+    }
+
+    /// Goes on at `zxid`, after a history of which the nodes may lack a part.
+    pub(crate) fn fork(&mut self, zxid: Zxid) {
+        self.zxid = zxid;
+        if self.records_forks {
+            self.fork_zxid = zxid;
         }
     }
 

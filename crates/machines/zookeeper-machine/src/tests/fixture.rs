@@ -64,6 +64,11 @@ impl Cluster {
         self.append(state_machine::Version::SUPPORTED.to_command()).unwrap();
     }
 
+    /// Raises the zxid, as a repair does.
+    pub(super) fn fork(&mut self) {
+        self.append(state_machine::mirror::Bump { by: 1000, at_least: 0 }.to_command()).unwrap();
+    }
+
     pub(super) fn elect(&mut self) {
         self.timers.lead(self.now, self.members[0].machine()).unwrap();
     }

@@ -22,6 +22,35 @@ fn a_restored_watch_tells_nothing_of_a_node_that_may_not_be_read() {
 }
 
 #[test]
+fn a_watch_from_before_a_fork_fires_although_its_node_is_older() {
+    let mut cluster = Cluster::new();
+    cluster.upgrade();
+    let mut client = cluster.connect(0);
+    cluster.succeed(&mut client, &[create("/a", 0)]);
+    let zxid = |cluster: &Cluster| cluster.replica(0).lock().state.zxid;
+    let events_after = |cluster: &mut Cluster, zxid| {
+        let (data, child) = (vec!["/a".into()], vec!["/a".into()]);
+        let (exist, persistent, recursive) = Default::default();
+        let set = SetWatches { zxid, data, exist, child, persistent, recursive };
+        let mut client = cluster.connect(1);
+        let mut got = cluster.call(&mut client, &[Request::Read(Read::SetWatches(set))]);
+        got.retain(|it| matches!(it, Got::Event(..)));
+        got
+    };
+    let kept = zxid(&cluster);
+    assert_eq!(events_after(&mut cluster, kept), []);
+
+    cluster.fork();
+    let mut checkpoint = cluster.members[0].checkpoint().unwrap();
+    cluster.members[1].restore(&mut |index| Some(checkpoint.chunk(index).unwrap()?.0)).unwrap();
+
+    let fired = [Got::event(EventKind::DataChanged, "/a"), Got::event(EventKind::ChildrenChanged, "/a")];
+    assert_eq!(events_after(&mut cluster, kept + 10), fired);
+    let current = zxid(&cluster);
+    assert_eq!(events_after(&mut cluster, current), []);
+}
+
+#[test]
 fn clients_read_and_watch_the_ensemble() {
     let mut cluster = Cluster::new();
     let mut client = cluster.connect(0);
