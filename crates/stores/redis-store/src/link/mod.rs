@@ -258,8 +258,32 @@ impl Link {
         if let Some(replica) = self.route.look(|replica| replica.is_usable().then(|| replica.clone())) {
             return Ok(replica);
         }
-        let found = Box::pin(tokio::time::timeout(TIMEOUT, self.route.replica())).await;
-        found.map_err(|_| RunError::Unavailable("no member that hosts the shard answers".to_owned()))
+        self.await_replica().await
+    }
+
+    fn await_replica(&self) -> BoxFuture<'_, Result<Replica, RunError>> {
+        Box::pin(async move {
+            let reason = tokio::select! {
+                biased;
+                replica = self.route.replica() => return Ok(replica),
+                () = self.removed() => "the shard was just replaced or deleted; try again",
+                () = tokio::time::sleep(TIMEOUT) => "no member that hosts the shard answers",
+            };
+            Err(RunError::Unavailable(reason.to_owned()))
+        })
+    }
+
+    /// Returns once the group has left the catalog. No replica of it will ever be found then.
+    async fn removed(&self) {
+        let mut changes = self.keyspaces.changes();
+        loop {
+            // The catalog of the running groups may be older than this link. The stored one is not.
+            if changes.next().await.group(self.group).is_none()
+                && self.keyspaces.stored_catalog().is_ok_and(|(_, stored)| stored.group(self.group).is_none())
+            {
+                return;
+            }
+        }
     }
 }
 
