@@ -102,12 +102,16 @@ impl Hub {
         let commands = self.statistics.commands.since_start();
         report.prompt_services.insert(redis_store::MODEL);
         self.followers.report_refusals(&self.name, report);
-        for (codes, kind) in
-            [(&SERVER_ERRORS[..], ErrorKind::Server), (&LOGIN_ERRORS, ErrorKind::Credentials)]
-        {
-            for code in codes {
-                report.count_error(redis_store::MODEL, code, kind, commands.errors_with(code));
-            }
+        for code in SERVER_ERRORS {
+            report.count_error(redis_store::MODEL, code, ErrorKind::Server, commands.errors_with(code));
+        }
+        for code in LOGIN_ERRORS {
+            report.count_error(
+                redis_store::MODEL,
+                code,
+                ErrorKind::Credentials,
+                commands.errors_besides_pings(code),
+            );
         }
         report.count(Requests {
             service: redis_store::MODEL.to_owned(),

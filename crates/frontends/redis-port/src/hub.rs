@@ -19,7 +19,7 @@ use types::sync::lock;
 
 use crate::client::{Client, Mail, micros};
 use crate::client_limits::ClientLimits;
-use crate::followers::Followers;
+use crate::followers::{Followers, Orphans};
 use crate::past_leaders::PastLeaders;
 use crate::replacement::ReplacementState;
 use crate::sentinel::events::View;
@@ -83,6 +83,7 @@ impl Hub {
         keyspace: &Keyspace,
         layout: Layout,
         traffic: Arc<Traffic>,
+        orphans: Arc<Orphans>,
     ) -> Arc<Hub> {
         let hub = Arc::new(Hub {
             name: keyspace.name.clone(),
@@ -95,7 +96,7 @@ impl Hub {
             statistics: Statistics::new(&keyspace.name),
             rounds: Rounds::new(),
             share: FairShare::default(),
-            followers: Followers::default(),
+            followers: Followers::new(orphans),
             past_leaders: PastLeaders::default(),
             replacement: ReplacementState::default(),
             sentinel_view: Mutex::default(),

@@ -273,6 +273,14 @@ impl Figures {
         self.with_code(|code| usize::from(code & !NOT_RUN) == position + 1)
     }
 
+    /// The same, without the answers to `PING`. A replica begins each handshake with one, before it logs in, and expects `NOAUTH`.
+    pub(crate) fn errors_besides_pings(&self, word: &str) -> u64 {
+        let Some(position) = self.error_codes.iter().position(|known| known == word) else { return 0 };
+        let ping = operation(table().named(b"ping"));
+        let others = self.totals.iter().filter(|((operation, _), _)| *operation != ping);
+        others.map(|(_, totals)| totals.with_code(|code| usize::from(code & !NOT_RUN) == position + 1)).sum()
+    }
+
     /// The number of error replies for each code that has any.
     pub(crate) fn errors(&self) -> BTreeMap<&str, u64> {
         let counts = self.error_codes.iter().map(|word| (word.as_str(), self.errors_with(word)));
@@ -346,6 +354,16 @@ mod tests {
         assert_eq!(figures.of(pop), CommandFigures { calls: 1, rejected: 0, failed: 0, time: micros(3) });
         assert_eq!((figures.histogram(pop), figures.errors().len()), (vec![(4, 1)], 0));
         assert_eq!(meter.since_start().calls(), 4);
+    }
+
+    #[test]
+    fn the_ping_with_which_a_replica_begins_is_no_failed_login() {
+        let meter = CommandMeter::new("logins");
+        for name in ["ping", "ping", "get"] {
+            record(&meter, Call::new(table().named(name.as_bytes()), 9, Ending::Refused(b"NOAUTH required")));
+        }
+        let figures = meter.since_start();
+        assert_eq!((figures.errors_with("NOAUTH"), figures.errors_besides_pings("NOAUTH")), (3, 1));
     }
 
     #[test]

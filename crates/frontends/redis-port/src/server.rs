@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use keyspaces::Keyspaces;
 use redis_machine::{Error, Output};
-use redis_store::{FALLBACK_LINK, FallbackQuery, layout_of};
+use redis_store::{FALLBACK_LINK, FallbackQuery, Fallbacks, ORPHANED_FOLLOWERS, layout_of};
 use rpc::Declined;
 use service_kit::Host;
 use serving::health::{ErrorKind, Report};
@@ -19,6 +19,7 @@ use types::sync::lock;
 
 use crate::access::{PROTECTED_MODE, follow_auth_option, is_kept_out, requires_login};
 use crate::connection::Connection;
+use crate::followers::Orphans;
 use crate::housekeeping;
 use crate::hub::Hub;
 use crate::past_leaders::{self, PAST_LEADERS};
@@ -43,6 +44,9 @@ const BY_SHARD: [(&str, &str); 5] = [
 /// How long the port stays closed for shards other than the first. After that, only the commands that need one wait.
 const OTHER_SHARDS_WAIT: Duration = Duration::from_secs(10);
 
+/// How long the followers of a deleted keyspace may take to notice. Each looks once a second.
+const DETACH_WAIT: Duration = Duration::from_secs(2);
+
 /// Client libraries know this error by its whole text.
 pub(crate) const TOO_MANY_CLIENTS: &str = "-ERR max number of clients reached\r\n";
 
@@ -52,6 +56,7 @@ struct Server {
     name: Arc<str>,
     is_sentinel: bool,
     hub: watch::Receiver<Option<Arc<Hub>>>,
+    orphans: Arc<Orphans>,
     shutdown: Shutdown,
 }
 
@@ -61,6 +66,7 @@ pub struct Ports {
     keyspaces: Keyspaces,
     acceptor: Acceptor,
     hubs: Mutex<Vec<Weak<Hub>>>,
+    orphans: Arc<Orphans>,
     /// By keyspace, the hub that its port and Sentinel's port use.
     current: Mutex<BTreeMap<String, watch::Sender<Option<Arc<Hub>>>>>,
 }
@@ -68,12 +74,23 @@ pub struct Ports {
 impl Ports {
     /// No port is served yet.
     pub fn new(host: Host, keyspaces: Keyspaces, acceptor: Acceptor) -> Arc<Ports> {
-        let ports =
-            Arc::new(Ports { host, keyspaces, acceptor, hubs: Mutex::default(), current: Mutex::default() });
+        let ports = Arc::new(Ports {
+            host,
+            keyspaces,
+            acceptor,
+            hubs: Mutex::default(),
+            orphans: Arc::default(),
+            current: Mutex::default(),
+        });
         let weak = Arc::downgrade(&ports);
         ports.host.serve_peers(&FALLBACK_LINK, move |FallbackQuery { keyspace, is_urgent }| {
             let hub = open_hub(&weak, &keyspace);
             async move { hub?.measure_fallback(is_urgent).await }
+        });
+        let weak = Arc::downgrade(&ports);
+        ports.host.serve_peers(&ORPHANED_FOLLOWERS, move |keyspace: String| {
+            let ports = weak.upgrade().ok_or(Declined::new("it is stopping"));
+            async move { Ok(ports?.orphans_of(&keyspace).await) }
         });
         let weak = Arc::downgrade(&ports);
         ports.host.serve_peers(&PAST_LEADERS, move |keyspace| {
@@ -115,6 +132,7 @@ impl Ports {
             name: name.into(),
             is_sentinel: monitored.is_some(),
             hub: current.subscribe(),
+            orphans: self.orphans.clone(),
             shutdown: tasks.shutdown(),
         };
         for listener in listeners {
@@ -135,6 +153,15 @@ impl Ports {
 
     fn open_hubs(&self) -> Vec<Arc<Hub>> {
         lock(&self.hubs).iter().filter_map(Weak::upgrade).filter(|hub| !hub.is_closed()).collect()
+    }
+
+    /// The followers that the deletion of `keyspace` has cut off at this member.
+    async fn orphans_of(&self, keyspace: &str) -> Vec<String> {
+        let hubs = Vec::from_iter(lock(&self.hubs).iter().filter_map(Weak::upgrade));
+        for hub in hubs.iter().filter(|hub| hub.name == keyspace) {
+            tokio::time::timeout(DETACH_WAIT, hub.followers.detached()).await.ok(); // `doctor` names a late one
+        }
+        self.orphans.addresses(keyspace)
     }
 
     /// Keeps a hub for as long as the keyspace exists.
@@ -166,6 +193,7 @@ impl Ports {
                     keyspace,
                     layout,
                     traffic.clone(),
+                    self.orphans.clone(),
                 );
             }
         }
@@ -184,6 +212,7 @@ impl Ports {
         hub.refresh_replacement().await;
         lock(&self.hubs).retain(|other| other.strong_count() > 0);
         lock(&self.hubs).push(Arc::downgrade(hub));
+        self.orphans.forget(&hub.name);
         current.send_replace(Some(hub.clone()));
         let _housekeeping = housekeeping::start(hub);
         std::future::pending().await
@@ -199,6 +228,11 @@ fn open_hub(ports: &Weak<Ports>, keyspace: &str) -> Result<Arc<Hub>, Declined> {
 impl Collector for Ports {
     fn report_health(&self, report: &mut Report) {
         self.open_hubs().iter().for_each(|hub| hub.report_health(report));
+        self.orphans.report(report);
+        match Fallbacks(&self.keyspaces).cut_off() {
+            Ok(conditions) => report.conditions.extend(conditions),
+            Err(error) => tracing::debug!(%error, "cannot tell whether a fallback is cut off"),
+        }
     }
 
     fn write_metrics(&self, text: &mut Text) {
@@ -324,6 +358,7 @@ impl Server {
                 Error::new("max number of clients reached")
             }
             None => {
+                self.orphans.note_attempt(&self.name, peer.address.ip());
                 serving::refusals::note_failure("Redis connections", crate::failures::NOT_SERVED);
                 Error::with_code(
                     "LOADING",

@@ -11,6 +11,7 @@ use report::failure::{Failure, Outcome};
 use tonic::async_trait;
 
 use crate::generic::GenericFormat;
+use crate::prefix::ByPrefix;
 
 /// The formats of a program, in the order in which a file or a keyspace is tried against them.
 #[derive(Clone, Copy)]
@@ -112,6 +113,11 @@ pub trait BackupFile {
 
     /// What can be written over a keyspace that is in use; `None` if the keyspace must be exchanged for another.
     fn in_place(&self) -> Option<Box<dyn InPlace + '_>> {
+        None
+    }
+
+    /// What brings back the keys of one prefix; `None` if the model cannot.
+    fn by_prefix(&self) -> Option<&dyn ByPrefix> {
         None
     }
 

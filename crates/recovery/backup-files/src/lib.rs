@@ -14,6 +14,7 @@ mod eventual;
 pub mod file;
 pub mod format;
 mod generic;
+pub mod prefix;
 pub mod retry;
 mod save;
 mod source;

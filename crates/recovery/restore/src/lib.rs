@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   source: a destination ──▶ chosen: a verified directory ──┬──▶ whole_cluster
-//!                                                            └──▶ one_keyspace
+//!                                                            └──▶ one_keyspace, or a prefix of it
 //! ```
 //!
 //! It writes through a cluster's API, for `althing snapshot restore` and `althing serve --restore-from` alike.
@@ -11,8 +11,10 @@
 
 mod catalog;
 mod chosen;
+mod cut_off;
 mod one_keyspace;
 mod planted;
+mod prefix;
 pub mod remote;
 mod session;
 pub mod source;
@@ -29,7 +31,9 @@ use encryption::Keyring;
 
 pub use catalog::record_fork;
 pub use chosen::{Chosen, Prepared, bump_of, bumps_of_backup, restore_directory};
+pub use cut_off::{cut_off_from, warn_of_cut_off};
 pub use one_keyspace::restore_keyspace;
+pub use prefix::Prefix;
 pub use session::{Session, USER_PREFIX};
 pub use users::Users;
 pub use whole_cluster::restore_files;
@@ -45,6 +49,8 @@ pub struct Options {
     pub bump_revision: Option<i64>,
     /// Whether a restore over a keyspace in use brings back Consul sessions, and keys whose lease is alive. That revives released locks.
     pub recreates_leased_keys: bool,
+    /// Limits the restore of one keyspace to some of its keys.
+    pub prefix: Option<Prefix>,
     /// Whether work that was open goes on at once, and is not held in doubt.
     pub resumes_open_work: bool,
     /// Whether it is an exercise even if the cluster has the id of the one that was backed up. With another id it always counts as one.
@@ -62,6 +68,7 @@ impl Options {
             keys,
             bump_revision: None,
             recreates_leased_keys: false,
+            prefix: None,
             resumes_open_work: false,
             is_drill: false,
             is_first_start: false,

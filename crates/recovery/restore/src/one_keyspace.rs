@@ -16,7 +16,7 @@ use report::failure::{Failure, Outcome};
 use report::output;
 use serde_json::Value;
 
-use crate::{Chosen, Options, bump_of, catalog, version};
+use crate::{Chosen, Options, bump_of, catalog, prefix, version, warn_of_cut_off};
 
 struct Driver<'a> {
     cluster: Client,
@@ -32,7 +32,7 @@ struct Driver<'a> {
     saved: Option<String>,
 }
 
-/// Restores the keyspace `name`.
+/// Restores the keyspace `name`, or those of its keys that [`Options::prefix`] names.
 ///
 /// # Errors
 /// The backup lacks it or is damaged, the place is taken, or the cluster refuses something; or what was restored is partial.
@@ -42,6 +42,9 @@ pub fn restore_keyspace<'a>(
     (name, place): (&'a str, &'a Place),
     options: &'a Options,
 ) -> LocalBoxFuture<'a, Outcome> {
+    if let Some(prefix) = &options.prefix {
+        return prefix::restore(client, chosen, (name, place), prefix, options);
+    }
     Box::pin(async move {
         let cluster = client.in_keyspace(DEFAULT).with_timeout(CHANGE_TIMEOUT);
         let existing = cluster.api_get::<KeyspaceList>(PATH).await?.keyspaces;
@@ -62,6 +65,7 @@ pub fn restore_keyspace<'a>(
             driver.carry_out(step).await.inspect_err(|_| driver.warn_if_begun())?;
         }
         let Driver { entry, file, .. } = driver;
+        warn_of_cut_off(client, &entry.name).await;
         file.report_data(client, &format!("restored {}", entry.name), Some(&entry.name))?;
         directory::conclude(client, "the keyspace was restored, but is partial", &entry.named_gaps())
     })
@@ -75,7 +79,10 @@ impl Driver<'_> {
                 Failure::new(failure.what())
                     .next("--as OTHER restores a copy beside it, and --replace over it")
             }),
-            Step::Save => self.save(&client).await,
+            Step::Save => {
+                self.saved = Some(save_present(&client, &self.entry, self.options).await?);
+                Ok(())
+            }
             Step::DeleteLeftover(name) => {
                 output::warning(format_args!(
                     "deleting the keyspace {name}, which an earlier --replace has left"
@@ -90,18 +97,6 @@ impl Driver<'_> {
                 catalog::record_fork(&self.cluster, &self.manifest, true, self.options).await
             }
         }
-    }
-
-    async fn save(&mut self, client: &Client) -> Result<(), Failure> {
-        let Options { formats, keys, .. } = self.options;
-        let name = format!(
-            "replaced-{}-{}",
-            destination::new_name(SystemTime::now()),
-            destination::file_name(&self.entry)?
-        );
-        backup_files::save(*formats, client, Path::new(&name), keys.as_ref()).await.map_err(unsaved)?;
-        self.saved = Some(name);
-        Ok(())
     }
 
     /// The keyspace itself says how far it has come, so nothing is estimated: only `--bump-revision` is added.
@@ -198,6 +193,19 @@ fn steps(
     })
 }
 
+/// Saves the client's keyspace to a new file in the current directory, and returns that file's name.
+pub(crate) async fn save_present(
+    client: &Client,
+    entry: &Entry,
+    options: &Options,
+) -> Result<String, Failure> {
+    let Options { formats, keys, .. } = options;
+    let name =
+        format!("replaced-{}-{}", destination::new_name(SystemTime::now()), destination::file_name(entry)?);
+    backup_files::save(*formats, client, Path::new(&name), keys.as_ref()).await.map_err(unsaved)?;
+    Ok(name)
+}
+
 /// A partial file ends with the exit code of a partial restore, and here nothing was restored.
 fn unsaved(failure: Failure) -> Failure {
     Failure::new(format_args!(
@@ -208,7 +216,7 @@ fn unsaved(failure: Failure) -> Failure {
 }
 
 /// A file by itself does not say how its keyspace was created, so that is taken from the `present` one.
-fn read(
+pub(crate) fn read(
     chosen: &Chosen<'_>,
     name: &str,
     present: Option<&KeyspaceInfo>,

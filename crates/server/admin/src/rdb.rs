@@ -8,7 +8,7 @@ use keyspaces::Keyspaces;
 use redis_machine::Import;
 use redis_machine::follow::Step;
 use redis_machine::limits::COMMAND_BYTES_MAX;
-use redis_store::{FallbackQuery, RdbKeyspace};
+use redis_store::{FallbackQuery, Fallbacks, RdbKeyspace, cut_off_from};
 use service_kit::{ApiError, Host, Route, json};
 use serving::http::Body;
 use serving::routes::{Access, handler};
@@ -59,6 +59,27 @@ impl RdbRoutes {
             let keyspace = api.open(name_in(&request)).await?;
             Ok(encode(&keyspace.dump_keys(decode(request.into_body()).await?).await?))
         });
+        // These two also answer for a keyspace that was deleted.
+        let cut_off = handler(self, async |api, _, request| {
+            let conditions = cut_off_from(&api.host, &api.keyspaces, name_in(&request)).await;
+            Ok(json::ok(&conditions.map_err(ApiError::unavailable)?))
+        });
+        let give_up = handler(self, async |api, _, request| {
+            let name = name_in(&request);
+            api.keyspaces.current_catalog().await.map_err(ApiError::unavailable)?;
+            let fallbacks = Fallbacks(&api.keyspaces);
+            let conditions = fallbacks.cut_off().map_err(ApiError::unavailable)?;
+            if conditions.iter().all(|condition| condition.keyspace.as_deref() != Some(name)) {
+                return Err(ApiError::not_found(format_args!("no fallback is cut off from {name:?}")));
+            }
+            fallbacks.set(name, None).await.map_err(ApiError::unavailable)?;
+            Ok(json::ok(&serde_json::json!({})))
+        });
+        let edit_keys = handler(self, async |api, _, request| {
+            let keyspace = api.open(name_in(&request)).await?;
+            keyspace.edit_keys(decode(request.into_body()).await?).await?;
+            Ok(json::ok(&serde_json::json!({})))
+        });
         let settings = handler(self, async |api, _, request| {
             let keyspace = api.open(name_in(&request)).await?;
             let wanted = json::read(request.into_body()).await?;
@@ -85,6 +106,10 @@ impl RdbRoutes {
             Route::post(&at("/fallback"), Access::Root, None, change_fallback),
             Route::get(&at("/fallback/ports"), Access::Root, None, fallback_ports),
             Route::post(&at("/fallback/keys"), Access::Root, None, dump_keys),
+            Route::get(&at("/cut-off"), Access::Root, None, cut_off),
+            Route::delete(&at("/cut-off"), Access::Root, None, give_up),
+            // The same for `althing snapshot restore --prefix`.
+            Route::post(&at("/keys"), Access::Root, None, edit_keys),
             // Only for `althing import` and `keyspace create --from-config`.
             Route::post(&at("/settings"), Access::Root, None, settings),
             Route::post(&at("/user"), Access::Root, None, user),

@@ -1,6 +1,7 @@
 //! A keyspace as an RDB file: out of its shards and into them, wherever they run.
 
 mod adopt;
+pub(crate) mod edits;
 pub(crate) mod fallback;
 mod follow;
 

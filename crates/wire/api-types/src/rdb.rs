@@ -6,6 +6,14 @@ use serde::{Deserialize, Serialize};
 /// Followed by a keyspace's name.
 pub const PATH: &str = "/althing/v1/redis/";
 
+/// The name of the condition of a fallback that a restore or a deletion has cut off.
+pub const FALLBACK_CUT_OFF: &str = "fallback_cut_off";
+
+/// Lists the conditions of the servers that are cut off from a keyspace, which need not exist.
+pub fn cut_off_path(keyspace: &str) -> String {
+    format!("{PATH}{keyspace}/cut-off")
+}
+
 /// The size of a Redis keyspace.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]

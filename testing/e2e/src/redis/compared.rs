@@ -38,7 +38,8 @@ pub(super) fn followers(althing: &Althing) -> anyhow::Result<()> {
 
 /// Debian 12's Redis is 7.0, which cannot hold all that a keyspace can.
 pub(super) fn fallback(althing: &Althing) -> anyhow::Result<()> {
-    run(python("fallback.py", althing).env("OLD_SERVER", programs::server()?))
+    run(python("fallback.py", althing).env("OLD_SERVER", programs::server()?))?;
+    run(python("restores.py", althing).env("OLD_SERVER", programs::server()?))
 }
 
 pub(super) fn round_trip(althing: &Althing) -> anyhow::Result<()> {

@@ -90,7 +90,7 @@ enum Part {
     Acl,
     /// Redis 7.4 and Valkey 9 as followers under generated commands, kills and changes of leader; tools, shards and rights
     Followers,
-    /// `althing fallback` with Redis 7.0 and Sentinel
+    /// `althing fallback` with Redis 7.0 and Sentinel; restores beside a fallback and waiting clients, and of one prefix
     Fallback,
     /// Disturbed cut-overs; from Valkey with Sentinel, users and a full cache to a keyspace and back, while clients write
     RoundTrip,

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use backup_files::bundle::Bundle;
 use backup_files::directory::is_backup;
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use client::Client;
 use destination::{Destination, is_remote};
 use recovery_core::archive::{Label, Preference, When};
@@ -14,7 +15,7 @@ use report::failure::{Failure, Outcome};
 use report::output;
 use restore::source::{History, Source, Wanted, fetch};
 use restore::target::Scope;
-use restore::{Chosen, Options, Prepared, restore_directory, restore_keyspace};
+use restore::{Chosen, Options, Prefix, Prepared, restore_directory, restore_keyspace};
 use serde_json::json;
 use timeline::{Survey, time};
 
@@ -37,6 +38,12 @@ pub struct RestoreArgs {
     /// Restore --keyspace over what it holds now, which is first saved to a file in this directory
     #[arg(long, conflicts_with = "follow")]
     replace: bool,
+    /// Bring back only the missing keys that begin with this; with --replace, also overwrite and delete such keys. For etcd and Redis
+    #[arg(long, value_parser = NonEmptyStringValueParser::new(), conflicts_with_all = ["copy", "follow", "drill", "bump_revision", "resume_open_work", "recreate_leased_keys"])]
+    prefix: Option<String>,
+    /// With --prefix, show the plan and change nothing
+    #[arg(long, requires = "prefix")]
+    dry_run: bool,
     /// With --replace, also bring back deleted keys whose lease is still alive. This revives locks that were released since
     #[arg(long, requires = "replace")]
     recreate_leased_keys: bool,
@@ -59,7 +66,18 @@ fn parse_label(text: &str) -> Result<Label, String> {
 
 pub async fn run(
     client: &Client,
-    RestoreArgs { import, at, before, copy, replace, recreate_leased_keys, latest_timeline, drill }: &RestoreArgs,
+    RestoreArgs {
+        import,
+        at,
+        before,
+        copy,
+        replace,
+        prefix,
+        dry_run,
+        recreate_leased_keys,
+        latest_timeline,
+        drill,
+    }: &RestoreArgs,
 ) -> Outcome {
     let (source, keys) = (&import.source, import.key_file.keys()?);
     let when = at.map(When::At).or(before.clone().map(When::Before)).unwrap_or(When::Newest);
@@ -68,8 +86,9 @@ pub async fn run(
         (None, true) => Place::Over,
         (None, false) => Place::Own,
     };
-    if !matches!(place, Place::Own) && client.keyspace().is_none() {
-        return Err(Failure::new("--as and --replace restore one keyspace")
+    let needs_keyspace = place != Place::Own || prefix.is_some();
+    if needs_keyspace && client.keyspace().is_none() {
+        return Err(Failure::new("--as, --replace and --prefix restore one keyspace")
             .next("name it with --keyspace, even if it is default"));
     }
     if *drill && client.keyspace().is_some() {
@@ -80,9 +99,11 @@ pub async fn run(
         resumes_open_work: import.resume_open_work,
         bump_revision: import.bump_revision,
         recreates_leased_keys: *recreate_leased_keys,
+        prefix: prefix.clone().map(|text| Prefix { text, is_dry_run: *dry_run }),
+        is_first_start: client.is_operator(),
         ..Options::new(migrate::FORMATS, keys.clone())
     };
-    if *replace {
+    if *replace && !dry_run {
         let advice = "--replace first saves what the keyspace holds now: add --encryption-key-file FILE";
         refuse_plaintext(client, keys.as_ref(), advice).await?;
     }
@@ -92,11 +113,11 @@ pub async fn run(
     {
         return Ok(exit_code);
     }
-    if !drill
-        && when == When::Newest
-        && matches!(place, Place::Own)
-        && !is_destination(client, source).await?
-    {
+    if !drill && when == When::Newest && !needs_keyspace && !is_destination(client, source).await? {
+        if client.is_operator() {
+            return Err(Failure::new("the cluster waits beside its backups, and this source is no backup")
+                .next("to import it, first run althing begin-anew"));
+        }
         let common = CommonArgs { is_restore: true, ..import.clone() };
         return super::run(client, &ImportArgs { common, more_files: Vec::new(), replace_copy: false }).await;
     }
@@ -153,7 +174,9 @@ async fn restore_named(
         Ok(path.is_file() && is_etcd && !migrate::is_zookeeper_source(path))
     };
     let restored = match keyspace {
-        Some(name) if is_directory || (path.is_file() && !matches!(place, Place::Own)) => {
+        Some(name)
+            if is_directory || (path.is_file() && (*place != Place::Own || options.prefix.is_some())) =>
+        {
             restore_keyspace(client, &chosen, (name, place), options).await
         }
         None if is_directory => restore_directory(client, &chosen, options).await,

@@ -283,6 +283,7 @@ async fn delete(client: &Client, name: &str, is_confirmed: bool, is_forced: bool
     let patient = client.with_timeout(CHANGE_TIMEOUT);
     let path = format!("{PATH}/{name}{}", if is_forced { "?force=true" } else { "" });
     let answer: serde_json::Value = patient.api_send(Method::DELETE, &path, &()).await.map_err(failure)?;
+    restore::warn_of_cut_off(client, name).await;
     if client.json { output::json(&answer) } else { output::line(format_args!("deleted keyspace {name}")) }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redis_machine::fallback::{LinkState, PortReport, Record};
-use redis_store::{FallbackQuery, RunError, Shard};
+use redis_store::{FallbackQuery, Fallbacks, RememberedFallback, RunError, Shard};
 use rpc::Declined;
 use serving::health::{Condition, Report};
 use tokio::time::{Instant, sleep};
@@ -45,6 +45,10 @@ pub(crate) async fn watch(hub: Arc<Hub>) {
             *lock(&hub.followers.fallback) = None;
             continue;
         };
+        if !record.is_sealed() {
+            let group = Some(hub.shards().link(0).group());
+            hub.adopt_fallback(RememberedFallback { address: server.address.clone(), group }).await;
+        }
         let link = LinkState::among(&query.ask_all(&hub.host).await);
         let is_sealed = record.is_sealed();
         // After a switch, the server must have stopped following.
@@ -62,6 +66,13 @@ impl Hub {
             return Ok(Arc::default());
         }
         self.shards().link(0).fallback_record().await
+    }
+
+    /// [`Fallbacks::adopt`]. A failure is only logged, because each caller comes again within seconds.
+    pub(super) async fn adopt_fallback(&self, fallback: RememberedFallback) {
+        if let Err(error) = Fallbacks(&self.keyspaces).adopt(&self.name, fallback).await {
+            tracing::debug!(%error, keyspace = self.name, "cannot record a fallback yet");
+        }
     }
 
     /// Declines unless this member can serve a fallback, which gets all shards.

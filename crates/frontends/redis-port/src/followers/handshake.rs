@@ -1,6 +1,7 @@
 //! `REPLCONF`, `PSYNC` and `SYNC`: learns what a follower reads, and finds where it begins.
 
 use std::fmt::Display;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use budget::memory::{View, ViewOwner};
@@ -9,7 +10,7 @@ use redis_machine::args::{Keyword, integer};
 use redis_machine::fallback::{NAME_PREFIX, Registration};
 use redis_machine::replication::Cursor;
 use redis_machine::{Error, FollowerSnapshot, Output, RdbDialect, Result, excerpt};
-use redis_store::Feed;
+use redis_store::{Feed, RememberedFallback};
 use types::sync::lock;
 
 use super::admission::{Identity, presumed_limits};
@@ -167,6 +168,11 @@ async fn identify(session: &Session) -> Result<Identity> {
 async fn registration_of(session: &Session, name: &str) -> Result<Registration> {
     feeds(session, &[0])?[0].current_span().await.map_err(not_now)?;
     let record = session.hub.fallback_record().await.map_err(not_now)?;
+    if record.server.is_none() {
+        // After the restore of a whole cluster, only the server itself knows that it was the fallback.
+        let address = SocketAddr::new(session.client.address.ip(), session.capabilities.port).to_string();
+        session.hub.adopt_fallback(RememberedFallback { address, group: None }).await;
+    }
     let server = record.server.clone().filter(|server| server.name == name);
     server.ok_or_else(|| not_now("this server is not the keyspace's fallback any more, and keeps its data"))
 }

@@ -17,6 +17,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 use types::sync::lock;
 
+use super::admission::Identity;
 use super::handshake::{Opening, Start};
 use super::{Follower, Followers};
 use crate::client::Mail;
@@ -78,6 +79,13 @@ pub(crate) async fn serve(session: &mut Session, stream: &mut Box<dyn Stream>, i
         end = sender.run(opening, acknowledges) => end,
     };
     tracing::info!(keyspace = hub.name, %address, "a follower's connection has ended: {end}");
+    let Identity { host, port, registration, .. } = &follower.identity;
+    // A tool names no port, and does not come back by itself.
+    let is_plain_server = registration.is_none() && *port != 0;
+    if is_plain_server && hub.keyspaces.stored_catalog().is_ok_and(|(_, it)| it.keyspace(&hub.name).is_none())
+    {
+        hub.followers.orphans.add(&hub.name, format!("{host}:{port}"), address.ip());
+    }
 }
 
 async fn supervise(

@@ -20,6 +20,7 @@ mod handshake;
 mod id;
 mod interleaving;
 mod link;
+mod orphans;
 pub(crate) mod report;
 mod scope;
 
@@ -34,6 +35,7 @@ pub(crate) use self::handshake::{Capabilities, Start, psync, replconf, sync};
 use self::id::ReplicationId;
 use self::interleaving::Interleaving;
 pub(crate) use self::link::serve;
+pub(crate) use self::orphans::Orphans;
 use crate::statistics::Count;
 
 /// How many followers of several shards can resume.
@@ -49,6 +51,7 @@ pub(crate) struct Followers {
     /// The latest followers that could not hold the data.
     refusals: Mutex<VecDeque<Refusal>>,
     fallback: Mutex<Option<fallback::Observation>>,
+    orphans: Arc<Orphans>,
     pub(crate) full_syncs: Count,
     pub(crate) resumptions: Count,
     pub(crate) failed_resumptions: Count,
@@ -87,6 +90,15 @@ struct Attachment<'a> {
 }
 
 impl Followers {
+    pub(crate) fn new(orphans: Arc<Orphans>) -> Followers {
+        Followers { orphans, ..Followers::default() }
+    }
+
+    /// Waits until no follower is connected.
+    pub(crate) async fn detached(&self) {
+        self.attached.subscribe().wait_for(Vec::is_empty).await.ok(); // `self` has the sender
+    }
+
     pub(crate) fn count(&self) -> usize {
         self.attached.borrow().len()
     }

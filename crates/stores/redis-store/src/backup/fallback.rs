@@ -15,6 +15,7 @@ use state_machine::Feature;
 use types::{NodeId, Wire};
 
 use super::RdbKeyspace;
+use crate::cut_off::{Fallbacks, RememberedFallback};
 use crate::reply::Reply;
 use crate::shard::Mode;
 
@@ -82,6 +83,9 @@ impl RdbKeyspace<'_> {
             let mut first = records.swap_remove(0);
             // An import that was cut short may have left the shards at different positions.
             first.imported.retain(|position| records.iter().all(|other| other.imported.contains(position)));
+            if matches!(step, Step::Register(_) | Step::Remove | Step::Seal(_) | Step::Release(_)) {
+                self.remember_fallback(&first).await?;
+            }
             Ok(first)
         })
     }
@@ -115,6 +119,14 @@ impl RdbKeyspace<'_> {
             }
             Ok(dumped)
         })
+    }
+
+    /// After a switch the server is meant to follow no more, so deleting the keyspace cuts nothing off.
+    async fn remember_fallback(&self, record: &Record) -> Result<(), ApiError> {
+        let group = self.keyspace.groups.first().map(|group| group.id);
+        let server = record.server.as_ref().filter(|_| !record.is_sealed());
+        let fallback = server.map(|server| RememberedFallback { address: server.address.clone(), group });
+        Fallbacks(self.keyspaces).set(&self.keyspace.name, fallback).await.map_err(ApiError::unavailable)
     }
 
     async fn change_fallback_in(&self, shard: usize, step: &Step) -> Result<Record, ApiError> {

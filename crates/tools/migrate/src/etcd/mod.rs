@@ -15,6 +15,7 @@ mod download;
 mod follow;
 mod lag;
 mod overwrite;
+mod prefix;
 mod provenance;
 mod snapshot;
 mod source;
@@ -30,6 +31,7 @@ use std::process::ExitCode;
 use api_types::backup::manifest::Entry;
 use backup_files::file::replace;
 use backup_files::format::{Auth, BackupFile, Format, InPlace, Restore, Verified};
+use backup_files::prefix::ByPrefix;
 use client::{Channel, Client, authority};
 use encryption::Keyring;
 use etcd_proto::mvccpb::event::EventType;
@@ -123,6 +125,10 @@ impl BackupFile for Snapshot {
 
     fn in_place(&self) -> Option<Box<dyn InPlace + '_>> {
         Some(Box::new(Overwrite(self)))
+    }
+
+    fn by_prefix(&self) -> Option<&dyn ByPrefix> {
+        Some(self)
     }
 
     fn auth(&self) -> Option<&Auth> {
@@ -261,7 +267,8 @@ async fn import_snapshot(
     options: &restore::Options,
 ) -> Result<Summary, Failure> {
     let summary = snapshot.summary;
-    if takes_users && snapshot.auth.is_enabled {
+    // A waiting cluster learns from the record of a whole restore when that has ended.
+    if takes_users && (snapshot.auth.is_enabled || client.is_operator()) {
         let entry = Entry {
             name: keyspaces::DEFAULT.to_owned(),
             model: keyspaces::ETCD.to_owned(),

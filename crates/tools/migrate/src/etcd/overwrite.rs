@@ -70,7 +70,8 @@ struct Wanted {
 
 type KeyRange = (Bound<Bytes>, Bound<Bytes>);
 
-struct Writer {
+/// Gathers writes into transactions.
+pub(super) struct Writer {
     remote: Remote,
     batch: pb::TxnRequest,
 }
@@ -114,8 +115,7 @@ impl Overwrite<'_> {
         claims: Claims,
         keeps_fences: bool,
     ) -> Result<Deviations, Failure> {
-        let writer = Writer { remote: Remote::new(client.clone()), batch: pb::TxnRequest::default() };
-        let deviations = Deviations::default();
+        let (writer, deviations) = (Writer::new(client), Deviations::default());
         let mut job = Job { snapshot: self.0, claims, keeps_fences, writer, largest_bytes: 1, deviations };
         for range in job.survey(RANGE_CHANGES)? {
             let mut wanted = job.wanted(&range)?;
@@ -177,7 +177,7 @@ impl Job<'_> {
             request.range_end = end.clone();
         }
         loop {
-            request.limit = (PAGE_BYTES / self.largest_bytes).clamp(1, PAGE_KEYS_MAX) as i64;
+            request.limit = page_keys(self.largest_bytes);
             let page =
                 self.writer.remote.range(request.clone()).await.map_err(|status| refused(&status))?.kvs;
             let Some(last) = page.last() else { return Ok(()) };
@@ -246,8 +246,17 @@ fn ranges(mut samples: Vec<Bytes>, count: usize) -> Vec<KeyRange> {
     starts.zip(limits.iter().cloned().map(Bound::Excluded).chain([Bound::Unbounded])).collect()
 }
 
+/// How many keys to read at a time, if the largest takes so much with its value.
+pub(super) fn page_keys(largest_bytes: usize) -> i64 {
+    (PAGE_BYTES / largest_bytes).clamp(1, PAGE_KEYS_MAX) as i64
+}
+
 impl Writer {
-    async fn add(&mut self, request: Request) -> Result<(), Failure> {
+    pub(super) fn new(client: &Client) -> Writer {
+        Writer { remote: Remote::new(client.clone()), batch: pb::TxnRequest::default() }
+    }
+
+    pub(super) async fn add(&mut self, request: Request) -> Result<(), Failure> {
         if self.batch.success.len() == BATCH_OPERATIONS
             || self.batch.encoded_len() + request.encoded_len() > BATCH_BYTES
         {
@@ -257,7 +266,7 @@ impl Writer {
         Ok(())
     }
 
-    async fn flush(&mut self) -> Result<(), Failure> {
+    pub(super) async fn flush(&mut self) -> Result<(), Failure> {
         self.remote
             .call(&std::mem::take(&mut self.batch))
             .await

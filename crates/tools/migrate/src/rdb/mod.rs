@@ -27,6 +27,7 @@ mod listeners;
 mod once;
 mod pieces;
 mod plan;
+mod prefix;
 mod primary;
 mod progress;
 mod rehearsal;
@@ -62,6 +63,7 @@ use std::path::Path;
 use api_types::rdb::Contents;
 use backup_files::file::{chunks_of, save_chunks};
 use backup_files::format::{BackupFile, Format, Restore, Verified};
+use backup_files::prefix::ByPrefix;
 use client::Client;
 use encryption::Keyring;
 use report::failure::{Failure, Outcome};
@@ -146,6 +148,10 @@ impl BackupFile for DumpFile {
 
     fn keep_forever(&mut self) {
         (self.is_persistent, self.totals.expired) = (true, 0);
+    }
+
+    fn by_prefix(&self) -> Option<&dyn ByPrefix> {
+        Some(self)
     }
 
     fn require_checksum(&self, name: &str) -> Result<(), Failure> {

@@ -18,10 +18,12 @@ mod switch;
 
 use std::process::ExitCode;
 
+use api_types::rdb::{FALLBACK_CUT_OFF, cut_off_path};
 use client::Client;
+use client::api::unless_not_found;
 use futures_util::future::LocalBoxFuture;
 use redis_machine::fallback::{LinkState, Step};
-use report::failure::Outcome;
+use report::failure::{Failure, Outcome};
 use report::output;
 use serde_json::json;
 
@@ -29,6 +31,7 @@ use self::keyspace::Keyspace;
 pub use self::remote::Access;
 pub use self::set::set;
 pub use self::switch::switch;
+use super::Target;
 pub use crate::endpoint::Login;
 
 /// As `althing compare` exits when the sides differ.
@@ -40,6 +43,15 @@ const NOT_CURRENT: u8 = 3;
 /// The keyspace has none, or does not answer.
 pub fn status(client: &Client) -> LocalBoxFuture<'_, Outcome> {
     Box::pin(async move {
+        let conditions = restore::cut_off_from(client, Target::name(client)).await?;
+        if let Some(condition) = conditions.iter().find(|condition| condition.name == FALLBACK_CUT_OFF) {
+            if client.json {
+                output::json(&json!({ "current": false, "cut_off": true, "detail": condition.cause }))?;
+            } else {
+                output::line(format_args!("{}\n{}", condition.cause, condition.advice))?;
+            }
+            return Ok(NOT_CURRENT.into());
+        }
         let keyspace = Keyspace::open(client).await?;
         let (server, name) = (keyspace.registration()?, &keyspace.name);
         let link = LinkState::among(&keyspace.ports().await?);
@@ -66,6 +78,16 @@ pub fn status(client: &Client) -> LocalBoxFuture<'_, Outcome> {
 /// The keyspace is fenced, or does not answer.
 pub fn remove(client: &Client, reopens: bool) -> LocalBoxFuture<'_, Outcome> {
     Box::pin(async move {
+        // A keyspace that was deleted has left only the cluster's record of its fallback.
+        if Target::find(client).await?.is_none() && give_up(client).await? {
+            return match client.json {
+                true => output::json(&json!({ "server": null, "fenced": false })),
+                false => output::line(format_args!(
+                    "the deleted keyspace {} has no fallback",
+                    Target::name(client)
+                )),
+            };
+        }
         let keyspace = Keyspace::open(client).await?;
         if !reopens {
             keyspace.check_not_switched()?;
@@ -78,4 +100,11 @@ pub fn remove(client: &Client, reopens: bool) -> LocalBoxFuture<'_, Outcome> {
             }
         }
     })
+}
+
+/// Forgets a fallback that is cut off. Returns `false` if there is none.
+async fn give_up(client: &Client) -> Result<bool, Failure> {
+    let (cluster, path) = (client.in_keyspace(keyspaces::DEFAULT), cut_off_path(Target::name(client)));
+    let answer = cluster.api_send::<serde_json::Value>(http::Method::DELETE, &path, &()).await;
+    Ok(unless_not_found(answer)?.is_some())
 }

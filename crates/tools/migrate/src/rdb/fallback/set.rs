@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use client::Client;
 use futures_util::future::LocalBoxFuture;
-use redis_machine::fallback::{LinkState, PortReport, Registration, Step};
+use redis_machine::fallback::{LinkState, NAME_PREFIX, PortReport, Registration, Step};
 use redis_machine::limits::DATABASES;
 use redis_machine::replication::FollowerLimits;
 use redis_machine::{flag, table};
@@ -48,7 +48,7 @@ const PAUSE: Duration = Duration::from_secs(60);
 const CONNECT_WAIT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What is to be changed. Making it changes nothing.
+/// What is to be changed. Making it changes nothing, but for [`detach`].
 struct Plan {
     registration: Registration,
     port: PortReport,
@@ -134,6 +134,10 @@ impl Plan {
             ("master", Some(path)) => Some(Proof::by_saving(server, path).await?),
             ("master", None) => Some(Proof::find(server, keyspace).await?),
             _ if known.is_some_and(|it| it.name == announced) => None,
+            _ if announced.starts_with(NAME_PREFIX) && info.get("master_link_status") == "down" => {
+                let path = detach(server, save).await?;
+                Some(Proof::by_saving(server, path).await?)
+            }
             _ => {
                 return Err(Failure::new(format_args!(
                     "{address} is a replica of {}:{}",
@@ -191,6 +195,19 @@ impl Plan {
         }
         server.call(&["REPLICAOF", &self.port.host, &self.port.port.to_string()]).await.map(drop)
     }
+}
+
+/// Makes a fallback that is cut off a fenced primary, because a replica without a link hands out no snapshot. Returns the file for its data.
+async fn detach<'a>(server: &mut Remote, save: Option<&'a Path>) -> Result<&'a Path, Failure> {
+    let Some(path) = save.filter(|path| !path.exists()) else {
+        return Err(Failure::new(format_args!(
+            "{} was a fallback until it was cut off, and may have the only copy of some writes",
+            server.endpoint
+        ))
+        .next("--save with a new FILE keeps its data in that file, and goes on"));
+    };
+    fence::raise(&mut server.connection).await.map_err(|error| server.failure(error))?;
+    server.call(&["REPLICAOF", "NO", "ONE"]).await.map(|_| path)
 }
 
 async fn check_suitable(server: &mut Remote, info: &Fields) -> Result<(), Failure> {
