@@ -1,11 +1,14 @@
 //! A ZooKeeper keyspace, by a client that shares nothing with the server's codec and never retries.
 
+mod watch;
+
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
 use anyhow::{Context, ensure};
 
+pub use self::watch::DataWatch;
 use crate::applications::Counter;
 use crate::freshness::Feed;
 use crate::inserts::Set;
@@ -140,8 +143,7 @@ impl Session {
     /// # Errors
     /// The member cannot be reached.
     pub fn greet(address: SocketAddr, last_zxid: u64) -> anyhow::Result<Session> {
-        let credentials = [&[0; 8], &buffer(&[0; 16])[..]].concat();
-        let mut session = Session { stream: net::connect(address)?, xid: 0, credentials };
+        let mut session = Session::over(net::connect(address)?);
         session.send_handshake(last_zxid)?;
         Ok(session)
     }
@@ -194,6 +196,10 @@ impl Session {
         Ok(reply.get(4..4 + usize::try_from(int(&reply)?)?).context("a short reply")?.to_vec())
     }
 
+    fn over(stream: TcpStream) -> Session {
+        Session { stream, xid: 0, credentials: [&[0; 8], &buffer(&[0; 16])[..]].concat() }
+    }
+
     fn send_handshake(&mut self, last_zxid: u64) -> anyhow::Result<()> {
         let version = [0; 4];
         let is_read_only = [0];
@@ -204,10 +210,18 @@ impl Session {
     }
 
     fn await_greeting(&mut self) -> anyhow::Result<()> {
-        let greeting = self.receive()?;
-        ensure!(int(greeting.get(4..).unwrap_or_default())? > 0, "the session was refused");
-        self.credentials = greeting.get(8..8 + self.credentials.len()).context("a short reply")?.to_vec();
+        ensure!(self.is_welcome()?, "the session was refused");
         Ok(())
+    }
+
+    /// Reads the reply to the handshake. `false` if the session has expired.
+    fn is_welcome(&mut self) -> anyhow::Result<bool> {
+        let greeting = self.receive()?;
+        if int(greeting.get(4..).unwrap_or_default())? <= 0 {
+            return Ok(false);
+        }
+        self.credentials = greeting.get(8..8 + self.credentials.len()).context("a short reply")?.to_vec();
+        Ok(true)
     }
 
     /// Returns whether the node is new. `path` is encoded.

@@ -4,7 +4,7 @@
 //!   a twin runs ─▶ the state is copied ─▶ production goes on ─▶ it is lost ─▶ the copy goes on ─▶ clients repeat ─▶ resume
 //! ```
 //!
-//! The `clients`, their databases and the services outlive every history, and judge them all.
+//! The `clients`, the `watchers`, the databases and the services outlive every history, and judge them all.
 
 mod bystander;
 mod clients;
@@ -14,6 +14,7 @@ mod repair;
 mod restore;
 mod sites;
 mod twins;
+mod watchers;
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -32,6 +33,7 @@ use self::plan::{Destination, Fork, Kind, Twin};
 use self::restore::Saved;
 use self::sites::Sites;
 pub use self::twins::MemberCopy;
+use self::watchers::Watchers;
 use crate::child::Failure;
 use crate::mix::{Feature, rng_of};
 use crate::scenario::check;
@@ -114,6 +116,7 @@ impl Operator<'_> {
         if fork.kind == Kind::Restore {
             restore::maybe_lose_member(production, &mut self.rng)?;
         }
+        let watchers = Watchers::start(production)?;
         let orders = fork
             .has_orders
             .then(|| Orders::begin(address(&production.cluster), &mut self.rng))
@@ -121,13 +124,17 @@ impl Operator<'_> {
         let origin = clients.during(production, |production| self.copy(production, fork.kind, timeline))?;
 
         orders.iter().try_for_each(|orders| orders.finish(address(&production.cluster)))?;
+        watchers.write(production, "lost")?;
         bystander.iter_mut().try_for_each(|mirror| mirror.follow_lost_write(production))?;
         clients.during(production, |production| self.lose(production, fork.kind))?;
         let lost_ms = now_ms();
-        let (mut other, complete_ms) = self.go_on(production, fork.kind, origin)?;
+        let (mut other, complete_ms) = self.go_on(production, fork.kind, origin, &watchers)?;
         clients.application.hold_commits(false);
 
         let forked = other.as_ref().unwrap_or(production);
+        let watched = if fork.kind == Kind::Drill { &*production } else { forked };
+        journal::note(None, "checked", watchers.check(watched)?);
+        drop(watchers);
         let data = clients.check_data(&forked.cluster, complete_ms, fork.kind != Kind::Repair)?;
         clients.check_fences(&forked.cluster)?;
         journal::note(None, "checked", format!("{fork}: {data}, and the fence rose"));
@@ -141,7 +148,7 @@ impl Operator<'_> {
             None => self.resume(production, fork, orders)?,
         }
         if self.destination == Some(Destination::Backups) && fork.kind.loses_cluster() {
-            restore::await_backup(production, lost_ms, fork.kind == Kind::Promotion)?;
+            restore::await_backup(production, lost_ms)?;
         }
         if let Some(mirror) = bystander {
             mirror.check(production, fork.kind.loses_cluster())?;
@@ -213,16 +220,19 @@ impl Operator<'_> {
         production: &mut Site,
         kind: Kind,
         origin: Origin,
+        watchers: &Watchers,
     ) -> anyhow::Result<(Option<Site>, u64)> {
         match origin {
             Origin::Saved(saved) if kind == Kind::Replacement => {
                 saved.restore(production, " --keyspace system --replace")?;
+                watchers.restore_in_place(production, &saved)?;
                 Ok((None, now_ms()))
             }
             Origin::Saved(saved) => {
                 let new = match kind {
                     Kind::Drill => self.sites.start(production, 1)?,
-                    _ => sites::start_in_place(production, self.members)?,
+                    _ => sites::start_in_place(production, self.members)
+                        .inspect(|new| watchers.redirect(new))?,
                 };
                 saved.restore(&new, "")?;
                 restore::settle_succession(&new, kind == Kind::Drill)?;
@@ -230,6 +240,7 @@ impl Operator<'_> {
             }
             Origin::Standby { reached_ms } => {
                 let mut standby = self.standby.take().context("there is no mirror")?;
+                watchers.redirect(&standby);
                 let complete_ms = promotion::promote(&mut standby, &mut self.rng)?;
                 self.sites.set_isolated(&standby, false);
                 Ok((Some(standby), complete_ms.max(reached_ms)))

@@ -66,7 +66,7 @@ pub(super) enum Kind {
     StaleRestore,
     /// The same, from a past moment of the archive.
     ArchiveRestore,
-    /// `system` is replaced by its backup, while its services run.
+    /// `system` is replaced by its backup, while its services run. So are the keyspaces of Redis and ZooKeeper, and a prefix of `default`.
     Replacement,
 }
 

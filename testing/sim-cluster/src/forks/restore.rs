@@ -84,16 +84,15 @@ pub fn await_moment(site: &Site, timeline: &str) -> anyhow::Result<Saved> {
     })
 }
 
-/// A scheduled backup follows a fork at once. It may be partial only if a member has lost power during the fork.
-pub fn await_backup(site: &Site, after_ms: u64, has_lost_power: bool) -> anyhow::Result<()> {
+/// A scheduled backup follows a fork at once.
+pub fn await_backup(site: &Site, after_ms: u64) -> anyhow::Result<()> {
     // A backup's name begins with its time.
     let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(after_ms));
     let earliest = time.to_string().replace(['-', ':'], "");
     eventually(|| {
         sleep(archive::POLL_INTERVAL);
         let list = site.admin().json(&format!("snapshot list {} --json", archive::with_key()))?;
-        let taken = items(&list["backups"])
-            .filter(|backup| backup["state"] == "complete" || has_lost_power && backup["state"] == "partial");
+        let taken = items(&list["backups"]).filter(|backup| backup["state"] == "complete");
         let mut names = taken.filter_map(|backup| backup["location"].as_str()?.rsplit('/').next());
         ensure!(names.any(|name| name > earliest.as_str()), "no backup follows the fork at {time}: {list}");
         Ok(())
