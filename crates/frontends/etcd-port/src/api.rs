@@ -113,10 +113,11 @@ impl Client {
             Some(value) => String::from_utf8_lossy(value.as_bytes()),
             None => connection.keyspace.as_deref().unwrap_or(DEFAULT).into(),
         };
+        auth::Addressed::note(&mut request, &name);
         // The port of `default` serves the cluster's routes too.
         let is_route =
             connection.keyspace.as_deref() == Some(DEFAULT) && connection.has_route(request.uri().path());
-        if let Some(mut refusal) = self.refuse_by_policy(&mut request, is_route).await {
+        if let Some(mut refusal) = self.refuse_by_policy(&name, &mut request, is_route).await {
             refusal.headers_mut().extend(named.map(|name| (KEYSPACE_HEADER, name)));
             return refusal;
         }
@@ -152,16 +153,23 @@ impl Client {
         response
     }
 
-    /// The refusal of a request that the policy of a keyspace's port forbids.
+    /// The refusal of a request that the policy of a keyspace's port forbids: of the port that it came to, or else of the keyspace `name`.
     async fn refuse_by_policy(
         &self,
+        name: &str,
         request: &mut Request<RequestBody>,
         is_route: bool,
     ) -> Option<Response<Body>> {
-        let (default, keyspace) = (&self.contexts.default, self.connection.keyspace.as_deref()?);
+        let default = &self.contexts.default;
         let (path, is_grpc) = (request.uri().path(), is_grpc(request));
         let method = if is_grpc { Method::find(path) } else { gateway::method(path) };
-        let status = auth::check_port(default, keyspace, method, is_route, request).err()?;
+        let verdict = match self.connection.keyspace.as_deref() {
+            Some(own) => auth::check_port(default, own, method, is_route, request),
+            None => {
+                auth::check_keyspace(default, name, method?, request.headers(), request.extensions()).await
+            }
+        };
+        let status = verdict.err()?;
         Some(match method {
             _ if !is_grpc => gateway::refusal(&status),
             // Read before the answer, so that the client sees that and not a broken stream.

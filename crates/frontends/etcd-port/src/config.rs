@@ -7,7 +7,7 @@ use forwarding::Forwarder;
 use keyspaces::Keyspaces;
 use service_kit::Users;
 use serving::admission::{Prefixes, Priority};
-use serving::login::Jwt;
+use serving::login::{Jwt, KeyspaceGuard};
 use serving::prometheus::Collectors;
 use tls::Tls;
 use tls::rustls::ServerConfig as ServerTls;
@@ -69,6 +69,8 @@ pub struct ServerConfig {
     /// The member's users, whose tokens and pause after wrong passwords all ports share. If it is set, `auth_token_ttl`, `jwt` and
     /// `bcrypt_cost` are not used.
     pub users: Option<Users>,
+    /// Keeps keyspaces as closed as their own ports.
+    pub keyspace_guard: Option<Arc<dyn KeyspaceGuard>>,
 }
 
 /// How much history is kept.
@@ -104,6 +106,7 @@ impl Default for ServerConfig {
             keyspaces: None,
             forwarder: None,
             users: None,
+            keyspace_guard: None,
         }
     }
 }

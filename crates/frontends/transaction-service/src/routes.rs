@@ -65,7 +65,7 @@ impl Coordinator {
             Route::new(Methods::One(method), &path, Access::Write("sagas"), Some(operation), answer())
         };
         let [transactions, deliveries] = work::WORK.map(|source| source.route(answer_only()));
-        vec![
+        let routes = vec![
             transactions,
             deliveries,
             route(Method::GET, "transactions", Access::User, openapi::list_transactions()),
@@ -97,7 +97,16 @@ impl Coordinator {
             route(Method::POST, "resources/{name}/revoke", Access::Root, openapi::revoke_resource()),
             Route::fallback(&format!("{PREFIX}transactions"), Access::User, answer_only()),
             Route::fallback(&format!("{PREFIX}resources"), Access::User, answer_only()),
-        ]
+        ];
+        let may_have_operations = |route: &Route| {
+            route.path.starts_with(&format!("{PREFIX}transactions"))
+                && route.method != Methods::One(Method::GET)
+        };
+        let declare = |route| match may_have_operations(&route) {
+            true => route.naming_keyspaces(api::named_keyspaces),
+            false => route,
+        };
+        routes.into_iter().map(declare).collect()
     }
 
     async fn work(self: Arc<Self>) {

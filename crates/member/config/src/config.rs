@@ -147,9 +147,11 @@ impl Config {
         let is_advertised = settings.value("advertise-client-urls").is_some();
         let advertise_client =
             urls(settings, if is_advertised { "advertise-client-urls" } else { CLIENT_URLS })?;
-        let ports = Ports::from_settings(settings, &advertise_client)?;
-        check_addresses(settings, &ports)?;
         let listen_client = client_listeners(settings)?;
+        let for_clients = listen_client.iter().filter(|(_, kind)| *kind != ListenerKind::Metrics);
+        let for_clients: Vec<_> = for_clients.map(|(url, _)| url.clone()).collect();
+        let ports = Ports::from_settings(settings, &for_clients, &advertise_client)?;
+        check_addresses(settings, &ports)?;
         let listen_peer = urls(settings, PEER_URLS)?;
         listen_peer.iter().try_for_each(|url| url.check_for_peers(&settings.cite(PEER_URLS)))?;
         let members = Members::from_settings(settings, &listen_peer, data_dir.is_used)?;

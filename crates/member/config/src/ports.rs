@@ -8,7 +8,7 @@ use std::os::unix::net::UnixListener;
 use std::sync::Arc;
 
 use keyspaces::ListenerAddress;
-use serving::login::PortPolicy;
+use serving::login::{PortDemands, PortPolicy};
 use tls::Tls;
 use tls::rustls::ServerConfig as ServerTls;
 use types::NodeId;
@@ -31,8 +31,11 @@ pub const CONSUL_NODE: &str = "consul.node";
 /// The services that cannot listen on a Unix socket.
 const TCP_ONLY: [&str; 4] = [CONSUL_NODE, "dns", "gateway", "gossip"];
 
+/// The services that never inherit the client port's TLS. Resolvers and gossip speak none, and a gateway's clients are the public.
+const OWN_RULES_FOR_TLS: [&str; 3] = ["dns", "gateway", "gossip"];
+
 /// `KEYSPACE.sentinel` is the port on which a member calls itself a Sentinel of a Redis keyspace. No keyspace's name has a dot.
-const SENTINEL_SUFFIX: &str = ".sentinel";
+pub const SENTINEL_SUFFIX: &str = ".sentinel";
 
 /// One `NAME=ADDRESS`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,11 +76,17 @@ pub struct BoundPort {
 
 impl Ports {
     /// Reads both flags. A name without `--advertise` is advertised where it listens, and a wildcard on the host of `client_urls`.
+    /// An address without a scheme uses TLS if the client port, which listens on `client_listeners`, does.
     ///
     /// # Errors
     /// An element is malformed, or a name is advertised and not listened on.
-    pub fn from_settings(settings: &Settings, client_urls: &[Url]) -> Result<Ports, Failure> {
-        let (listen, mut advertise) = (parse_list(settings, LISTEN)?, parse_list(settings, ADVERTISE)?);
+    pub fn from_settings(
+        settings: &Settings,
+        client_listeners: &[Url],
+        client_urls: &[Url],
+    ) -> Result<Ports, Failure> {
+        let listen = parse_list(settings, LISTEN, demands_tls(client_listeners))?;
+        let mut advertise = parse_list(settings, ADVERTISE, false)?;
         for monitored in listen.iter().filter_map(|port| port.name.strip_suffix(SENTINEL_SUFFIX)) {
             if listen.iter().all(|port| port.name != monitored) {
                 let what = format!(
@@ -122,6 +131,19 @@ impl Ports {
             port.options.has_certificate() || (self.gateway_has_own_tls && port.name == "gateway")
         };
         self.listen.iter().filter(move |port| !has_own(port)).map(|port| port.url.clone())
+    }
+
+    /// Each address of `--listen`, with what it asks of its clients.
+    pub fn demands(&self) -> impl Iterator<Item = (&NamedAddress, PortDemands)> {
+        self.listen.iter().map(|port| {
+            let NamedAddress { url, options, .. } = port;
+            (port, options.demands(url.is_secure, url.is_local(), self.client_tls.requires_certificate))
+        })
+    }
+
+    /// What a URL of the client port asks of its clients.
+    pub fn demands_of_client_url(&self, url: &Url) -> PortDemands {
+        PortOptions::default().demands(url.is_secure, url.is_local(), self.client_tls.requires_certificate)
     }
 
     /// What `member` publishes in the catalog.
@@ -242,10 +264,20 @@ fn is_unix(url: &Url) -> bool {
     matches!(url.address, Address::Unix(_))
 }
 
-fn parse_list(settings: &Settings, flag: &'static str) -> Result<Vec<NamedAddress>, Failure> {
+/// Whether the client port uses TLS, and no other machine can reach it without. A plaintext URL on loopback is usual beside it.
+fn demands_tls(client_listeners: &[Url]) -> bool {
+    client_listeners.iter().any(|url| url.is_secure)
+        && client_listeners.iter().all(|url| url.is_secure || url.is_local())
+}
+
+fn parse_list(
+    settings: &Settings,
+    flag: &'static str,
+    inherits_tls: bool,
+) -> Result<Vec<NamedAddress>, Failure> {
     let mut ports = Vec::new();
     for element in values::list(settings.text(flag)) {
-        let port = parse(element).map_err(|why| {
+        let port = parse(element, inherits_tls).map_err(|why| {
             Failure::new(format_args!("{}: {element:?}: {why}", settings.cite(flag)))
                 .next(format_args!("--{flag} events=127.0.0.1:2479, or events=tls://127.0.0.1:2479"))
         })?;
@@ -256,7 +288,7 @@ fn parse_list(settings: &Settings, flag: &'static str) -> Result<Vec<NamedAddres
     Ok(ports)
 }
 
-fn parse(element: &str) -> Result<NamedAddress, String> {
+fn parse(element: &str, inherits_tls: bool) -> Result<NamedAddress, String> {
     let (name, address) = element.split_once('=').ok_or("expected NAME=HOST:PORT")?;
     if name != CONSUL_NODE {
         keyspaces::check_name(name.strip_suffix(SENTINEL_SUFFIX).unwrap_or(name))
@@ -265,10 +297,10 @@ fn parse(element: &str) -> Result<NamedAddress, String> {
     let (address, options) =
         address.split_once('?').map_or((address, None), |(left, right)| (left, Some(right)));
     let (is_secure, authority) = match address.split_once("://") {
-        None => (false, address),
+        None => (inherits_tls && !OWN_RULES_FOR_TLS.contains(&name), address),
         Some(("unix", _)) if TCP_ONLY.contains(&name) => return Err(format!("{name} needs HOST:PORT")),
         Some(("unix", "")) => return Err("expected unix://PATH".to_owned()),
-        Some(("http" | "unix", authority)) => (false, authority),
+        Some(("tcp" | "http" | "unix", authority)) => (false, authority),
         Some(("tls" | "https", authority)) => (true, authority),
         Some((scheme, _)) => return Err(format!("unknown scheme {scheme}://")),
     };
@@ -304,7 +336,7 @@ mod tests {
 
     fn advertised(listen: &str, advertise: &str) -> Result<Vec<String>, String> {
         let settings = Settings::of(&[(LISTEN, listen), (ADVERTISE, advertise)], &[], "").unwrap();
-        let ports = Ports::from_settings(&settings, &[Url::parse("http://db1:2379", "").unwrap()]);
+        let ports = Ports::from_settings(&settings, &[], &[Url::parse("http://db1:2379", "").unwrap()]);
         let addresses = ports.map_err(|failure| failure.to_string())?.advertised(NodeId(1));
         Ok(addresses.iter().map(|it| format!("{} {} {}", it.listener, it.address, it.is_tls)).collect())
     }
@@ -313,6 +345,26 @@ mod tests {
     fn a_port_is_advertised_where_clients_can_reach_it() {
         let found = advertised("a=0.0.0.0:1,b=tls://0.0.0.0:2,c=[::1]:3", "b=proxy:9").unwrap();
         assert_eq!(found, ["b proxy:9 true", "a db1:1 false", "c [::1]:3 false"]);
+    }
+
+    #[test]
+    fn a_port_inherits_tls_and_client_certificates_unless_its_address_says_otherwise() {
+        let listen =
+            "redis=h:1,a=tcp://h:2,b=http://h:3,c=unix:///s,dns=h:4,gateway=h:5,gossip=h:6,d=tls://h:7";
+        let flags = [(LISTEN, listen), ("cert-file", "c"), ("key-file", "k"), ("trusted-ca-file", "ca")];
+        let settings = Settings::of(&flags, &[], "").unwrap();
+        for (client_listeners, expected) in [
+            ("https://0.0.0.0:2379", &["redis", "d"][..]),
+            ("https://h:2379,http://127.0.0.1:2379", &["redis", "d"]),
+            ("https://h:2379,http://h:2479", &["d"]),
+            ("http://localhost:2379", &["d"]),
+        ] {
+            let urls = Url::parse_list(client_listeners, "").unwrap();
+            let ports = Ports::from_settings(&settings, &urls, &urls).unwrap();
+            let secured = ports.demands().filter(|(port, demands)| port.url.is_secure && demands.certificate);
+            let names: Vec<_> = secured.map(|(port, _)| port.name.as_str()).collect();
+            assert_eq!(names, expected, "{client_listeners}");
+        }
     }
 
     #[test]

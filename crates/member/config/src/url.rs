@@ -113,6 +113,11 @@ impl Url {
         self.host().parse().is_ok_and(|address: IpAddr| address.is_unspecified())
     }
 
+    /// Whether only this machine can reach it.
+    pub fn is_local(&self) -> bool {
+        self.host() == "localhost" || self.host().parse().is_ok_and(|address: IpAddr| address.is_loopback())
+    }
+
     /// Whether both are spelled alike, or have the same scheme and resolve to a common address.
     pub fn is_equivalent(&self, other: &Url) -> bool {
         let resolve = |url: &Url| -> Vec<SocketAddr> {

@@ -9,7 +9,7 @@ use serving::client_port::{ClientPort, KeyspaceApi, ListenerKind};
 use serving::routes::with_openapi;
 use serving::{Listener, Tasks};
 
-use crate::Context;
+use crate::{Context, keyspace_guard};
 
 /// Serves `listeners`, and the clients that other members forward, until `tasks` stop.
 ///
@@ -22,6 +22,7 @@ pub fn start(
     listeners: Vec<(Listener, ListenerKind)>,
     tasks: &mut Tasks,
 ) -> Result<(), Failure> {
+    let routes = routes.into_iter().map(|route| keyspace_guard::protect(route, context)).collect();
     let routes = context.host.route_table(with_openapi(routes)).map_err(Failure::new)?;
     let keyspace_protocol = api.tunnel_protocol();
     let port =

@@ -10,12 +10,14 @@ use keyspaces::Keyspaces;
 use service_kit::{Host, Importer};
 use serving::Acceptor;
 use serving::client_port::ClientPort;
+use serving::login::KeyspaceGuard;
 use serving::prometheus::Collectors;
 use tls::Tls;
 use tls::rustls::ServerConfig as ServerTls;
 use tokio::sync::watch;
 
 use crate::health::Health;
+use crate::keyspace_guard::Guard;
 use crate::{Frontend, Service};
 
 /// A running member, as its models and services see it. Cheap to clone.
@@ -42,6 +44,7 @@ pub struct Context {
     pub(crate) client_port: Arc<OnceLock<ClientPort>>,
     pub(crate) started_services: Arc<OnceLock<Vec<&'static str>>>,
     pub(crate) health: Arc<Health>,
+    pub(crate) guard: Arc<Guard>,
     pub(crate) undecided: watch::Sender<Option<Undecided>>,
 }
 
@@ -60,6 +63,11 @@ impl Context {
     /// The client port; `None` until every model and service has started.
     pub fn client_port(&self) -> Option<&ClientPort> {
         self.client_port.get()
+    }
+
+    /// What an API on the client port must ask before it serves a keyspace. Routes need not: the client port asks for them.
+    pub fn keyspace_guard(&self) -> Arc<dyn KeyspaceGuard> {
+        self.guard.clone()
     }
 
     /// The names in `--listen` that a keyspace can have only with the given model, or not at all.

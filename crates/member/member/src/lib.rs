@@ -20,6 +20,7 @@ mod frontend;
 mod group_metrics;
 mod health;
 mod host;
+mod keyspace_guard;
 mod keyspace_port;
 mod listen;
 mod member;

@@ -20,6 +20,7 @@ use crate::failed_replicas::FailedReplicas;
 use crate::group_metrics::GroupMetrics;
 use crate::health::{self, Health, Rehearsal};
 use crate::host::{host, outbound};
+use crate::keyspace_guard::{self, Guard};
 use crate::keyspace_port::{self, create_needed};
 use crate::listen::{self, SocketFiles};
 use crate::missing_replicas::MissingReplicas;
@@ -92,7 +93,7 @@ impl Member {
 
         let settings = keyspaces::Settings {
             models: models.iter().map(|served| served.model.clone()).collect(),
-            addresses: config.ports.advertised(node.handle().id()),
+            addresses: keyspace_guard::published(&config.ports, node.handle().id()),
             zone: config.zone.clone(),
             default_quota_bytes: config.api.quota_bytes,
             replace_dead_after: config.replace_dead_after,
@@ -105,6 +106,7 @@ impl Member {
         let host = host(&keyspaces, &config, jwt, outbound, setup.tasks.shutdown());
         let health = Health::new(&config.data_dir);
         let context = Context {
+            guard: Guard::new(&config, &keyspaces, host.users()),
             forwarder: Forwarder::start(host.clone(), keyspaces.clone()),
             acceptor: config.api.port.acceptor(setup.tasks.shutdown()),
             undecided: tokio::sync::watch::Sender::new(config.undecided.clone()),

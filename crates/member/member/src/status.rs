@@ -4,19 +4,21 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use api_types::backup::status::{BackupStatus, DEVELOPMENT_TOKEN};
 use api_types::groups::GroupStatus;
 use api_types::health::Condition;
 use api_types::member_status::{
-    AdvertisedPort, MemberStatus, ModelStatus, PATH, ReplicaStatus, SharedSetting,
+    AdvertisedPort, ExposedPort, MemberStatus, ModelStatus, PATH, ReplicaStatus, SharedSetting,
 };
 use config::url::Address;
 use etcd_machine::Need;
 use keyspaces::{DEFAULT, LocalReplica, RunningGroup, Usage};
 use node::Outage;
 use service_kit::{ApiError, Identity, Route, json};
+use serving::client_port::ListenerKind;
 use serving::routes::{Access, Operation, Schema, handler};
 
-use crate::Context;
+use crate::{Context, keyspace_guard};
 
 /// A start may have to extend a log.
 const START_BYTES: u64 = 1 << 20;
@@ -92,6 +94,12 @@ impl Context {
             rare_failures: self.health.rare_failures(),
             settings: self.config.shared.iter().map(shared_setting).collect(),
             listened_ports: self.listened_ports().into_iter().collect(),
+            exposed_ports: self.exposed_ports(),
+            backups: Some(BackupStatus {
+                has_destination: self.config.backup.is_some(),
+                is_development: self.config.token == DEVELOPMENT_TOKEN,
+                ..report.backups
+            }),
             ..MemberStatus::default()
         };
         replicas.iter().for_each(|replica| replica.handle.describe(&mut status));
@@ -130,6 +138,29 @@ impl Context {
             is_tls: port.is_tls,
         });
         ports.collect()
+    }
+
+    /// The ports on the network that ask for no login and no certificate. DNS, the gateway and gossip have no logins at all.
+    fn exposed_ports(&self) -> Vec<ExposedPort> {
+        let (ports, catalog) = (&self.config.ports, self.keyspaces.catalog());
+        let is_auth_on = self.host.users().is_enabled();
+        let client_urls = self.config.listen_client.iter().filter(|(_, kind)| *kind != ListenerKind::Metrics);
+        let client = client_urls.map(|(url, _)| ("client", ports.demands_of_client_url(url), None));
+        let others = ports.demands().filter(|(port, _)| !matches!(&*port.name, "dns" | "gateway" | "gossip"));
+        let others = others.map(|(port, demands)| {
+            let name = port.name.strip_suffix(config::ports::SENTINEL_SUFFIX).unwrap_or(&port.name);
+            (port.name.as_str(), demands, catalog.keyspace(name))
+        });
+        let mut exposed = Vec::new();
+        for (name, written, keyspace) in client.chain(others) {
+            let demands = keyspace.map_or(written, |keyspace| keyspace_guard::effective(written, keyspace));
+            let is_protected = demands.own_machine && !written.own_machine && !is_auth_on;
+            let port = ExposedPort { name: name.to_owned(), is_protected };
+            if (is_protected || demands.are_open_to_network(is_auth_on)) && !exposed.contains(&port) {
+                exposed.push(port);
+            }
+        }
+        exposed
     }
 
     fn listened_ports(&self) -> BTreeSet<(String, u16)> {

@@ -93,7 +93,10 @@ pub(crate) fn routes(backups: &Arc<Backups>, allows_anonymous: bool) -> Vec<Rout
             handler(&(backups.clone(), allows_anonymous), list),
         ),
         Route::post(&restored_keyspace, Access::Root, Some(describe_hide), handler(cluster, hide)),
-        Route::put(&restored_keyspace, Access::Root, Some(describe_replace), handler(cluster, replace)),
+        Route::put(&restored_keyspace, Access::Root, Some(describe_replace), handler(cluster, replace))
+            .naming_keyspaces(|body| {
+                Box::pin(async { Ok(vec![json::read::<Replacement>(body).await?.with]) })
+            }),
         Route::get(
             EXPORT_PATH,
             Access::LocalUser,

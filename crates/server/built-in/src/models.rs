@@ -50,6 +50,7 @@ fn start_etcd(options: ServerConfig, inspector: Inspector, context: &Context, se
         keyspaces: Some(context.keyspaces.clone()),
         forwarder: Some(context.forwarder.clone()),
         users: Some(context.host.users().clone()),
+        keyspace_guard: Some(context.keyspace_guard()),
         ..options
     };
     let api = etcd_port::Api::start(context.keyspaces.default_store().clone(), config, &mut setup.tasks);

@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::backup::status::BackupStatus;
 use crate::groups::GroupStatus;
 use crate::health::{Condition, Requests, Symptoms};
 use crate::rings::RingStatus;
@@ -101,6 +102,19 @@ pub struct MemberStatus {
     pub settings: Vec<SharedSetting>,
     /// The name and the number of each TCP port in `--listen`, ascending.
     pub listened_ports: Vec<(String, u16)>,
+    /// Its ports on the network that ask for no login and no certificate.
+    pub exposed_ports: Vec<ExposedPort>,
+    /// The backups that it knows of. Releases up to 0.8.0 do not tell.
+    pub backups: Option<BackupStatus>,
+}
+
+/// A port that other machines can reach, and that asks for no login and no certificate.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ExposedPort {
+    /// Its name in `--listen`, or `client`.
+    pub name: String,
+    /// Whether Redis' protected mode makes it refuse other machines.
+    pub is_protected: bool,
 }
 
 /// A flag that should be the same on all members.

@@ -35,7 +35,7 @@ change_setting() {
 add_port() {
     local port=$((6400 + $(cat "$EXPECTED/round")))
     althing keyspace create jobs$port --model redis
-    sed -i "/^listen:/a\  - jobs$port=\$listen:$port?auth=required" member.yaml
+    sed -i "/^listen:/a\  - jobs$port=tcp://\$listen:$port?auth=required" member.yaml
     althing init
     deploy --restart "${MEMBERS[@]}"
     touch "$EXPECTED/ports/$port"

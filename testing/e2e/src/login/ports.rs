@@ -23,10 +23,12 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
         free_port().inspect(|port| flags.push(format!("--listen={start}127.0.0.1:{port}{options}")))
     };
     let own = format!("?cert-file={cert}&key-file={key}");
-    let (redis, zookeeper) = (listen("redis=", "?auth=required")?, listen("zookeeper=", "?auth=none")?);
+    let (redis, zookeeper) =
+        (listen("redis=tcp://", "?auth=required")?, listen("zookeeper=tcp://", "?auth=none")?);
     let gateway = listen("gateway=tls://", &own)?;
-    let (plain, open) = (listen("events=", "")?, listen("events=", "?auth=none")?);
-    let (required, trusted) = (listen("events=", "?auth=required")?, listen("events=", "?admin=true")?);
+    let (plain, open) = (listen("events=tcp://", "")?, listen("events=tcp://", "?auth=none")?);
+    let (required, trusted) =
+        (listen("events=tcp://", "?auth=required")?, listen("events=tcp://", "?admin=true")?);
     let team = listen("events=tls://", &format!("{own}&trusted-ca-file={ca}&client-cert-auth=true"))?;
     let cluster =
         Cluster::plan(althing, 1)?.with_flags(&flags).secured(Some(Arc::new(Authority::new()))).started()?;

@@ -25,7 +25,9 @@ pub(crate) async fn admit(
     let needs: &[Need<'_>] = match access_level(method) {
         // `check_port` has refused whatever reaches beyond the keyspace.
         _ if port_auth(extensions) == PortAuth::None => return Ok(Caller::Server),
-        _ if !context.auth_status().enabled => return Ok(Caller::Nobody),
+        _ if !context.auth_status().enabled => {
+            return super::guard::check_anonymous(context, method, extensions).await.map(|()| Caller::Nobody);
+        }
         AccessLevel::Public => return Ok(Caller::Nobody),
         AccessLevel::Stream => return identify(context, headers, extensions).await,
         AccessLevel::User => &[Need::User],

@@ -15,6 +15,7 @@
 mod access;
 mod access_log;
 mod grants;
+mod guard;
 mod identity;
 mod port;
 mod service;
@@ -22,6 +23,7 @@ mod service;
 pub(crate) use access::{AccessLevel, access_level};
 pub(crate) use access_log::{Administration, note_denial, note_keys, note_read, note_txn_reads};
 pub(crate) use grants::{change_grant, list_grants};
+pub(crate) use guard::check_keyspace;
 pub(crate) use identity::{admit, admit_root, sync_users};
 pub(crate) use port::check_port;
 pub(crate) use service::*;

@@ -5,6 +5,7 @@ pub mod failover;
 mod fingerprint;
 mod inspect;
 mod join;
+mod keyspaces;
 pub mod message;
 pub mod openapi;
 mod outbox;
@@ -24,6 +25,7 @@ use service_kit::ApiError;
 use service_kit::work::{WorkFilter, WorkListing};
 
 pub use self::inspect::may_see;
+pub use self::keyspaces::named_keyspaces;
 use self::message::{Call, Reply, unknown_outcome};
 pub use self::outbox::destination_name;
 use crate::limits::TIMEOUT_MAX;

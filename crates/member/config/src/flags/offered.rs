@@ -85,7 +85,7 @@ const LISTENERS: &[Flag] = &[
     flag(
         "listen",
         "",
-        "Althing only: NAME=HOST:PORT or NAME=tls://HOST:PORT, a port for a keyspace, a service or KEYSPACE.sentinel; repeatable. After ?, joined by &: auth=none|required, admin, cert-file, key-file, trusted-ca-file, client-cert-auth, client-crl-file",
+        "Althing only: NAME=HOST:PORT, a port for a keyspace, a service or KEYSPACE.sentinel; repeatable. It has the client port's TLS unless HOST follows tcp:// or tls://. After ?, joined by &: auth=none|required, admin, cert-file, key-file, trusted-ca-file, client-cert-auth, client-crl-file",
     ),
     flag("advertise", "", "Althing only: NAME=HOST:PORT, where clients reach a --listen port; repeatable"),
     flag("listen-peer-urls", "http://localhost:2380", "URLs to listen on for peers"),
@@ -113,7 +113,7 @@ const LIMITS: &[Flag] = &[
     flag(
         "allow-anonymous-backups",
         "false",
-        "Althing only: while authentication is off, let anybody back up znodes that ACLs protect",
+        "Althing only: while authentication is off, let anybody back up keyspaces that ports or ACLs protect",
     )
     .switch(),
     flag(

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use serving::login::{PortAuth, PortPolicy};
+use serving::login::{PortAuth, PortDemands, PortPolicy};
 
 use crate::values;
 
@@ -73,6 +73,20 @@ impl PortOptions {
             is_restricted: self.admin.map_or(is_weaker, |admin| !admin),
             certificates_name_users: self.has_certificate().then_some(names_users),
         }
+    }
+
+    /// What the address asks of its clients. `is_local` says that no other machine can reach it.
+    pub(super) fn demands(
+        &self,
+        is_secure: bool,
+        is_local: bool,
+        client_needs_certificate: bool,
+    ) -> PortDemands {
+        let certificate = match self.has_certificate() {
+            true => self.trusted_ca_file.is_some(),
+            false => is_secure && client_needs_certificate,
+        };
+        PortDemands { auth: self.auth, certificate, own_machine: is_local }
     }
 
     fn set(&mut self, name: &str, value: &str) -> Result<(), String> {

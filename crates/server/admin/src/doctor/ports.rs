@@ -1,5 +1,6 @@
 //! Tries every port that the members advertise. A member cannot see a firewall in front of it, or a wrong `--advertise`.
 
+mod exposure;
 mod greeting;
 
 use std::net::IpAddr;
@@ -147,6 +148,7 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
         let next = "only members need it: on a member's machine, check firewalls and the peer URL";
         findings.push(Finding::unknown(ABOUT, what, next));
     }
+    findings.extend(exposure::findings(facts));
     findings
 }
 
