@@ -72,7 +72,7 @@ class Machine:
     def start(self, arguments: Sequence[str]) -> None:
         """Adds the settings that all members share."""
         flags = ["--data-dir=data", f"--listen-client-urls=https://{self.address}:2379"]
-        flags += [f"--listen=redis=tls://{self.address}:6379", f"--listen=memcached=tls://{self.address}:11211"]
+        flags += [f"--listen=redis=tls://{self.address}:6379?auth=none", f"--listen=memcached=tls://{self.address}:11211"]
         flags += [f"--{side}{flag}" for side in ("", "peer-") for flag in ("cert-file=../member.pem", "key-file=../member.key")]
         flags += ["--peer-trusted-ca-file=../ca.pem"]
         with (self.directory / "member.log").open("a") as log:

@@ -399,6 +399,8 @@ fn operations() -> Vec<Vec<Row>> { vec![
     ]),
     guarding("service-kit dial serving admin tls client api-types", [
         gate("rights", 50 * S).runs("$e2e rights").guards("crates/frontends"),
+        quick("closed-routes", 2 * MIN).runs("python3 -B testing/e2e/access/main.py $althing").needs(&[Root, IP, OPENSSL, Package("python3")])
+            .guards("crates/frontends crates/member crates/recovery testing/e2e/access"),
         gate("login/credentials", 10 * S).runs("$e2e login"),
         full("login/recipe", MIN).runs("$e2e login recipe").scoped("", Change::recipe).needs(&[Micromamba]),
         full("login/faults", 3 * MIN).runs("$e2e login restore without-quorum outbound"),

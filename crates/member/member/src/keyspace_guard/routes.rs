@@ -102,8 +102,10 @@ impl GuardedRoute {
                 return Ok(Request::from_parts(head, body));
             }
         };
+        // With authentication on, no ACL is asked for, and a caller without rights should hear that before any complaint about its body.
+        let may_ask_acls = self.reach == Reach::Overrides && !self.guard.users.is_enabled();
         if let Some(find) = self.in_body
-            && (self.reach == Reach::Overrides || self.may_refuse(&head, purpose)?)
+            && (may_ask_acls || self.may_refuse(&head, purpose)?)
         {
             let bytes = json::read_bytes(body, json::BODY_BYTES_MAX).await?;
             names.extend(find(full_body(bytes.clone())).await?);
