@@ -167,7 +167,7 @@ fn foreign_timeline(althing: &Althing, location: &str) -> anyhow::Result<()> {
     admin.prints("get owner", "staging")?;
     println!("a cluster with data gets copies from another's timeline, and its keyspaces only by name");
 
-    let mut production = plan(althing, location)?.started()?;
+    let mut production = plan(althing, location)?.begun_anew()?;
     put_and_archive(&production, "owner production")?;
     production.kill(&[0])?;
     production.restart(&[0])?;

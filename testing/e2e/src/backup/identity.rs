@@ -170,6 +170,11 @@ fn false_members(althing: &Althing, _: &str) -> anyhow::Result<()> {
     tools::run(Command::new("cp").arg("-a").arg(&data_dir).arg(&clone.nodes[2].data_dir))?;
     cluster.restart(&[2])?;
     clone.spawn(2)?;
+    clone.wait_until_ended(2)?;
+    ensure!(clone.log_tail(2).contains("may be a copy of member"), "{}", clone.log_tail(2));
+    let confirmation = format!("--moved-to={}", clone.peer_url(2));
+    clone.nodes[2].flags.push(confirmation);
+    clone.spawn(2)?;
     until_doctor_says(&admin, &format!("runs twice: at 127.0.0.1:{}", cluster.nodes[2].peer_port))?;
     cluster.kill(&[2])?;
     cluster.restart(&[2])?;
@@ -184,6 +189,8 @@ fn false_members(althing: &Althing, _: &str) -> anyhow::Result<()> {
     cluster.kill(&[2])?;
     fs::remove_dir_all(&data_dir)?;
     fs::rename(&clone.nodes[2].data_dir, &data_dir)?;
+    let confirmation = format!("--moved-to={}", cluster.peer_url(2));
+    cluster.nodes[2].flags.push(confirmation);
     cluster.spawn(2)?;
     until_doctor_says(&admin, "is from another cluster")?;
     println!("the disk of an earlier cluster says what it is");

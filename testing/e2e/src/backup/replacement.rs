@@ -19,13 +19,13 @@ pub fn run(althing: &Althing, keys: u64) -> anyhow::Result<()> {
     let variables = bucket.variables();
     let mut launcher = vec!["env".to_owned()];
     launcher.extend(variables.iter().map(|(name, value)| format!("{name}={value}")));
-    let start = |mut cluster: Cluster| {
+    let with_bucket = |mut cluster: Cluster| {
         cluster.nodes.iter_mut().for_each(|node| node.launcher.clone_from(&launcher));
-        cluster.started()
+        cluster
     };
 
-    let confined =
-        start(Cluster::plan(althing, 1)?.with_flags(&["--backup-to", LOCATION, "--backup-interval", "1s"]))?;
+    let mut confined = with_bucket(Cluster::plan(althing, 1)?.with_flags(&["--backup-to", LOCATION]));
+    confined.start_waiting()?;
     until("S3 is refused without --allow-outbound", || Ok(confined.log_tail(0).contains("allow-outbound")))?;
     drop(confined);
 
@@ -40,13 +40,15 @@ pub fn run(althing: &Althing, keys: u64) -> anyhow::Result<()> {
         "--allow-outbound",
         "127.0.0.1",
     ];
-    let mut cluster = start(data::plan(althing, 3)?.with_flags(&flags))?;
+    let mut cluster = with_bucket(data::plan(althing, 3)?.with_flags(&flags)).started()?;
     let admin = cluster.althing(0).with(variables.clone());
     let outcome = replace_all(&mut cluster, keys).and_then(|()| last_backup(&mut cluster, &admin));
     let backup = cluster.explain(outcome)?;
     drop(cluster);
 
-    let (restored, begun) = (start(data::plan(althing, 3)?.with_flags(&flags))?, Instant::now());
+    let mut restored = with_bucket(data::plan(althing, 3)?.with_flags(&flags));
+    restored.start_waiting()?;
+    let begun = Instant::now();
     restored.explain(restored.admin().with(variables).run(&format!("snapshot restore {backup}")))?;
     let took = begun.elapsed();
     restored.explain(data::check(&restored, 1, keys))?;

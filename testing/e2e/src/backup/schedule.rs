@@ -29,7 +29,7 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
         &key,
     ];
     fs::write(&location, "not a directory")?;
-    let mut cluster = Cluster::plan(althing, 3)?.with_flags(&flags).started()?;
+    let mut cluster = Cluster::plan(althing, 3)?.with_flags(&flags).begun_anew()?;
     let admin = cluster.althing(0);
     let complete = || listed(&admin, &location, &["complete", "empty"]);
     admin.run("put colour green")?;
@@ -45,7 +45,10 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
         })
     };
     cluster.explain(rotate(&[]))?;
-    until("doctor is content", || Ok(!admin.output("doctor")?.contains("backup")))?;
+    until("doctor is content", || {
+        let said = admin.output("doctor")?;
+        Ok(said.contains("the last complete backup was begun") && !said.contains("scheduled backup"))
+    })?;
     ensure!(cluster.samples(0, "althing_backup_newest_timestamp_seconds")?[0] > 0.0);
     println!("doctor names a destination that fails; once it works, the newest two backups are kept");
 
@@ -64,7 +67,7 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
     ensure!(kept.len() >= 2, "partial backups have replaced complete ones");
 
     cluster.nodes.iter().try_for_each(|node| fs::remove_dir_all(&node.data_dir))?;
-    cluster.restart(&[0, 1, 2])?;
+    let cluster = cluster.begun_anew()?;
     cluster.explain(rotate(&kept))?;
     ensure!(
         complete()?.starts_with(&kept) && fs::exists(format!("{location}/photos"))?,
