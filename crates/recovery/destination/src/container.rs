@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Request, StatusCode, header};
 use object_store::aws::AwsCredential;
+use secret::{Secret, SecretUrl};
 use service_kit::{Outbound, OutboundError};
 
 use crate::issued_key::{FieldError, IssuedKey, KeyCache};
@@ -13,9 +14,9 @@ use crate::issued_key::{FieldError, IssuedKey, KeyCache};
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct ContainerAgent {
-    url: String,
+    url: SecretUrl,
     /// `AWS_CONTAINER_AUTHORIZATION_TOKEN`.
-    token: Option<String>,
+    token: Option<Secret>,
     outbound: Outbound,
     cache: KeyCache,
 }
@@ -37,17 +38,22 @@ pub(crate) enum AgentError {
 
 impl ContainerAgent {
     pub(crate) fn new(url: String, token: Option<String>, outbound: Outbound) -> ContainerAgent {
-        ContainerAgent { url, token, outbound, cache: KeyCache::default() }
+        ContainerAgent {
+            url: url.into(),
+            token: token.map(Secret::new),
+            outbound,
+            cache: KeyCache::default(),
+        }
     }
 
     pub(crate) async fn key(&self) -> Result<Arc<AwsCredential>, AgentError> {
-        self.cache.key(&self.url, self.fetch()).await
+        self.cache.key(self.url.expose(), self.fetch()).await
     }
 
     async fn fetch(&self) -> Result<IssuedKey, AgentError> {
-        let mut request = Request::get(&self.url);
+        let mut request = Request::get(self.url.expose());
         if let Some(token) = &self.token {
-            request = request.header(header::AUTHORIZATION, token);
+            request = request.header(header::AUTHORIZATION, token.expose());
         }
         let request = request.body(Bytes::new())?;
         let response = self.outbound.http(request, TIMEOUT).await?;
@@ -60,7 +66,7 @@ impl ContainerAgent {
 
 impl std::fmt::Debug for ContainerAgent {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("ContainerAgent")
+        f.debug_struct("ContainerAgent").field("url", &self.url).finish_non_exhaustive()
     }
 }
 

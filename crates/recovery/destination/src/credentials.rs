@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use object_store::CredentialProvider;
 use object_store::aws::AwsCredential;
+use secret::Secret;
 use service_kit::Outbound;
 use tonic::async_trait;
 
@@ -40,7 +41,7 @@ pub(crate) struct CredentialsFile {
 enum Profile {
     Key(AwsCredential),
     /// A command that prints the key.
-    Process(String),
+    Process(Secret),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -93,7 +94,7 @@ impl Credentials {
         match read.map_err(|error| unusable(&file.path, error))?? {
             (Profile::Key(key), _) => Ok(Arc::new(key)),
             (Profile::Process(command), path) => {
-                file.process.key(&command).await.map_err(|error| unusable(&path, error))
+                file.process.key(command.expose()).await.map_err(|error| unusable(&path, error))
             }
         }
     }
@@ -153,7 +154,7 @@ fn parse(text: &str, profile: &str) -> Result<Profile, ProfileError> {
         .map(|(name, value)| (name.trim().to_ascii_lowercase(), value.trim()))
         .collect();
     if let (Some(command), None) = (values.get("credential_process"), values.get(KEY_ID)) {
-        return Ok(Profile::Process((*command).to_owned()));
+        return Ok(Profile::Process((*command).into()));
     }
     // The S3 client panics on a value that cannot be in a header.
     let optional = |name: &'static str| match values.get(name).filter(|value| !value.is_empty()) {

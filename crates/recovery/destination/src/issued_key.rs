@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use object_store::aws::AwsCredential;
 use report::output;
+use secret::Secret;
 use serde_json::Value;
 use tokio::time::Instant;
 use types::sync::lock;
@@ -33,8 +34,8 @@ pub(crate) struct FieldError(pub(crate) &'static str);
 /// Keeps the last key, and lets one caller at a time renew it.
 #[derive(Debug, Default)]
 pub(crate) struct KeyCache {
-    /// With the name of its issuer.
-    last: Mutex<Option<(String, IssuedKey)>>,
+    /// With its issuer: a URL or a command, which may hold a secret.
+    last: Mutex<Option<(Secret, IssuedKey)>>,
     renewing: tokio::sync::Mutex<()>,
 }
 
@@ -88,13 +89,13 @@ impl KeyCache {
             }
             (Err(error), None) => return Err(error),
         };
-        *lock(&self.last) = Some((issuer.to_owned(), issued.clone()));
+        *lock(&self.last) = Some((issuer.into(), issued.clone()));
         Ok(issued.key)
     }
 
     fn valid(&self, issuer: &str) -> Option<IssuedKey> {
         let (name, issued) = lock(&self.last).clone()?;
-        (name == issuer && issued.expires_at.is_none_or(|expiry| SystemTime::now() < expiry))
+        (name.expose() == issuer && issued.expires_at.is_none_or(|expiry| SystemTime::now() < expiry))
             .then_some(issued)
     }
 }
