@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use api_types::backup::status::DEVELOPMENT_TOKEN;
 use consensus_dispatch::ProtocolName;
 use report::escape::shell_word;
 use report::failure::Failure;
@@ -286,7 +287,7 @@ impl NodePlan {
             // A node gets another peer port if its own is taken.
             ("--moved-to", self.peer_url()),
             ("--initial-cluster", plan.initial_cluster()),
-            ("--initial-cluster-token", "althing-dev".to_owned()),
+            ("--initial-cluster-token", DEVELOPMENT_TOKEN.to_owned()),
             ("--allow-outbound", "127.0.0.0/8,::1".to_owned()),
             ("--consensus", plan.consensus.to_string()),
         ];

@@ -30,12 +30,16 @@ pub fn save_bundle<'a>(
     keys: Option<&'a Keyring>,
 ) -> LocalBoxFuture<'a, Outcome> {
     Box::pin(async move {
-        match Cluster::open(client).await {
-            Ok(cluster) => {
-                save_bundle_from(formats, client, &cluster.at_one_moment().await?, path, keys).await
+        match Cluster::find(client).await {
+            Ok(Some(cluster)) => {
+                let cluster = cluster.at_one_moment().await?;
+                let code = save_bundle_from(formats, client, &cluster, path, keys).await?;
+                cluster.report_saved().await;
+                Ok(code)
             }
             Err(failure) if !is_etcd(client).await => Err(failure),
-            Err(_) => save(formats, client, path, keys).await,
+            // etcd has one keyspace, and a port of `--listen` names one.
+            Ok(None) | Err(_) => save(formats, client, path, keys).await,
         }
     })
 }
@@ -98,14 +102,10 @@ pub fn save_all<'a>(
 ) -> LocalBoxFuture<'a, Outcome> {
     Box::pin(async move {
         directory::check_new(client, directory)?;
-        directory::save(
-            formats,
-            client,
-            &Cluster::open(client).await?.at_one_moment().await?,
-            directory,
-            keys,
-        )
-        .await
+        let cluster = Cluster::open(client).await?.at_one_moment().await?;
+        let code = directory::save(formats, client, &cluster, directory, keys).await?;
+        cluster.report_saved().await;
+        Ok(code)
     })
 }
 

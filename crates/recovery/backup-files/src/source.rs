@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use api_types::backup::manifest::{EXPORT_PATH, Entry, GAP_HEADER, Manifest};
+use api_types::backup::status::SAVED_PATH;
 use api_types::keyspace::{self, KeyspaceInfo, KeyspaceList};
 use bytes::Bytes;
 use client::api::ApiFailure;
@@ -22,6 +23,8 @@ use crate::format::{Formats, Verified};
 /// Covers a member's wait for a quorum: of group 0 for the list, and of each shard in turn for a file.
 const LIST_TIMEOUT: Duration = Duration::from_secs(20);
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(300);
+/// The backup is safe by then, so the command does not wait long.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A running cluster.
 pub(crate) struct Cluster {
@@ -74,6 +77,24 @@ impl Cluster {
             member: None,
             manifest: Manifest { format: Manifest::COMPLETE, keyspaces, ..Manifest::default() },
         })
+    }
+
+    /// Tells the member that a complete backup is stored, so that `doctor` knows of it.
+    pub(crate) async fn report_saved(&self) {
+        let Some(member) = &self.member else { return };
+        let member = member.with_timeout(REPORT_TIMEOUT);
+        match member.api_send::<serde_json::Value>(Method::POST, SAVED_PATH, &()).await {
+            // A member of release 0.8.0 keeps no record.
+            Ok(_)
+            | Err(ApiFailure::Refused {
+                status: StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED,
+                ..
+            }) => {}
+            Err(failure) => report::output::warning(format_args!(
+                "the backup is saved, but `althing doctor` may not know of it: {}",
+                Failure::from(failure).what()
+            )),
+        }
     }
 
     /// Has the member take a cut, which all exports are then from. A member of an earlier release cannot.

@@ -21,6 +21,7 @@ mod pause;
 mod planted;
 mod repair;
 mod routes;
+mod saved;
 mod schedule;
 mod stopped;
 
@@ -48,6 +49,7 @@ pub fn start(context: &Context, setup: &mut Setup) -> Result<Arc<Cluster>, Failu
     setup.routes.push(repair::start(&cluster));
     setup.add(routes::routes(&backups, context.config.allows_anonymous_backups), backups.clone());
     setup.routes.extend(any_model::routes(context, cluster.clone()));
+    saved::start(context, setup);
     let run = schedule::Run::start(&cluster);
     if let Some(settings) = &context.config.backup {
         let destination = Destination::open_through(&settings.destination, cluster.host().outbound())?;

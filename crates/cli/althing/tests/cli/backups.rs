@@ -32,6 +32,22 @@ fn one_file_holds_every_keyspace_and_replaces_the_one_before() {
 }
 
 #[test]
+fn doctor_warns_until_a_backup_of_everything_is_saved_and_remembers_it() {
+    let (mut server, scratch) = (with_orders(), tempfile::tempdir().unwrap());
+    let row = |server: &Server| {
+        let said = text(&run(&server.with_endpoint(&["doctor"])).stdout);
+        let row = said.lines().find(|row| row.contains(" backups ")).unwrap_or_else(|| panic!("{said}"));
+        Vec::from_iter(row.split_whitespace()).join(" ")
+    };
+    server.client(&["snapshot", "save", &path(&scratch, "one"), "--keyspace=orders"]);
+    assert!(row(&server).starts_with("warning backups no backup is known"), "{}", row(&server));
+
+    server.client(&["snapshot", "save", &path(&scratch, "all")]);
+    server.kill_and_restart();
+    assert!(row(&server).starts_with("ok backups `snapshot save` last saved one"), "{}", row(&server));
+}
+
+#[test]
 fn stopped_members_give_every_keyspace_too() {
     let scratch = tempfile::tempdir().unwrap();
     let (file, data_dir) = (path(&scratch, "backup"), format!("--data-dir={}", path(&scratch, "data")));

@@ -10,6 +10,7 @@
 //!
 //! What is found follows from the facts alone, so that every finding can be tested without the misfortune.
 
+mod backups;
 mod can_stop;
 mod cluster;
 mod commit_tests;
@@ -160,7 +161,8 @@ fn findings(facts: &Facts) -> Vec<Finding> {
         .chain(coverage::findings(facts))
         .chain(conditions::findings(facts))
         .chain(peer_tests::findings(facts))
-        .chain(starts::findings(facts));
+        .chain(starts::findings(facts))
+        .chain(backups::finding(facts));
     root_causes::explain(facts, found.collect())
 }
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use serving::health::Severity;
 use types::ColdSort;
 
-use super::facts::{Finding, Origin, Subject};
+use super::facts::{Finding, Origin, Subject, Verdict};
 
 /// The key of the members that do not answer.
 pub const MEMBERS_DOWN: &str = "members down";
@@ -35,7 +35,7 @@ pub struct Problem<'a> {
     pub effects: Vec<&'a Finding>,
 }
 
-/// Every finding that has a severity is in exactly one problem. Outages come first.
+/// Every finding that has a severity is in exactly one problem. Outages come first, and mere warnings last.
 pub fn problems(findings: &[Finding]) -> Vec<Problem<'_>> {
     let mut waiting: Vec<&Finding> = findings.iter().filter(|finding| finding.severity.is_some()).collect();
     // Causes come before what may follow from them.
@@ -57,7 +57,9 @@ pub fn problems(findings: &[Finding]) -> Vec<Problem<'_>> {
     for problem in &mut problems {
         problem.effects.cold_sort_by_key(|finding| Reverse(finding.severity));
     }
-    problems.cold_sort_by_key(|problem| (Reverse(problem.severity()), !problem.has_key(MEMBERS_DOWN)));
+    problems.cold_sort_by_key(|problem| {
+        (Reverse(problem.severity()), !problem.has_key(MEMBERS_DOWN), !problem.is_wrong())
+    });
     problems
 }
 
@@ -92,6 +94,10 @@ impl Problem<'_> {
     pub fn severity(&self) -> Severity {
         let findings = self.causes.iter().chain(&self.effects);
         findings.filter_map(|finding| finding.severity).max().unwrap_or(Severity::Warning)
+    }
+
+    fn is_wrong(&self) -> bool {
+        self.causes.iter().chain(&self.effects).any(|finding| finding.verdict == Verdict::Wrong)
     }
 
     /// Its causes and then its effects, as they are shown: a condition that several members report is listed once.
