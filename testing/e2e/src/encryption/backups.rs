@@ -13,8 +13,7 @@ use super::search::Files;
 pub fn save(members: &Members, member: usize, written: &Written) -> anyhow::Result<()> {
     let client = &members.ports[member].althing;
     let [plain, encrypted] = ["plain", "encrypted"].map(|name| members.cluster.dir().join(name));
-    eventually(|| client.is_refused(&format!("snapshot save --all {}", plain.display()), "--plaintext"))?;
-    eventually(|| client.run(&format!("snapshot save --all {} --plaintext", plain.display())))?;
+    eventually(|| client.run(&format!("snapshot save --all {}", plain.display())))?;
     Files::read(&plain)?.show("", &written.markers())?;
     let key = members.key_flag("k")?;
     eventually(|| client.run(&format!("snapshot save --all {} {key}", encrypted.display())))?;
