@@ -23,6 +23,7 @@ mod fork;
 #[cfg(development)]
 pub mod fuzzing;
 mod gateway;
+mod hidden_arguments;
 mod import;
 mod key_file;
 mod keyspace;
@@ -57,7 +58,8 @@ pub use cli::help::GROUPS;
 
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
-    let matches = cli::hints::matches(cli::command(), serve::command_line(std::env::args_os()));
+    let words = hidden_arguments::conceal(std::env::args_os().collect());
+    let matches = cli::hints::matches(cli::command(), serve::command_line(words));
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     process_kit::logging::finish(check_options(&matches).and_then(|()| run(cli)))
 }
