@@ -133,8 +133,9 @@ mod tests {
 
     #[test]
     fn a_text_is_checked_without_the_files_that_it_names() {
-        let warnings = text("f", "encryption-key-file: /nowhere\ncolour: red").unwrap();
-        assert_eq!(warnings, ["the unknown key colour in f is ignored"]);
+        let warnings = text("f", "encryption-key-file: /nowhere\ndisable-log-sampling: true").unwrap();
+        assert_eq!(warnings, ["etcd's key disable-log-sampling in f has no effect"]);
+        assert!(text("f", "name: a\ncolour: red").unwrap_err().what().contains("unknown key colour"));
         text("f", "outbound-proxy-from-env: true").unwrap();
         text("f", "outbound-proxy-from-env: maybe").unwrap_err();
         assert!(text("f", "backup-continuous: true").unwrap_err().what().contains("needs a destination"));

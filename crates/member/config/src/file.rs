@@ -1,12 +1,11 @@
 //! Configuration files as etcd's: YAML or JSON whose keys are the flags' names, some of them in groups.
 //!
-//! etcd skips keys that it does not know, so files that it has run with may hold any. Those get a warning here. A key
-//! that is a flag but for a typing error is refused, because it may be meant to protect something.
+//! etcd skips keys that it does not know. Here they are refused, because such a key may be meant to protect something.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::flags;
+use super::flags::{self, Support};
 use super::yaml::{self, Node, Scalar};
 use report::failure::Failure;
 
@@ -19,6 +18,18 @@ const GROUPS: [(&str, &[&str]); 4] = [
     ("peer-transport-security", &["peer-", "peer-cert-"]),
     ("socket-options", &["socket-"]),
     ("discovery-config", &["discovery-"]),
+];
+
+/// Keys of etcd's file that no flag stands for. None of them can have an effect here.
+const IGNORED_KEYS: [&str; 8] = [
+    "client-transport-security.skip-client-san-verification",
+    "disable-log-sampling",
+    "discovery-config.auth",
+    "discovery-config.max-call-recv-msg-size",
+    "discovery-config.max-call-send-msg-size",
+    "discovery-config.secure",
+    "grpc-additional-server-options",
+    "next-cluster-version-compatible",
 ];
 
 /// What a configuration file sets.
@@ -35,10 +46,13 @@ pub struct File {
 /// Reads the file.
 ///
 /// # Errors
-/// It cannot be read, is too large, is not a YAML mapping, or has a misspelled key.
+/// It cannot be read, is empty or too large, is not a YAML mapping, or has an unknown key.
 pub fn read(path: &str) -> Result<File, Failure> {
     let text =
         report::input::read_text_file(Path::new(path), FILE_BYTES_MAX).map_err(|error| error.to_string());
+    // A failed copy leaves such a file, and the defaults would start an empty cluster without TLS.
+    let text =
+        text.and_then(|text| if text.trim().is_empty() { Err("it is empty".to_owned()) } else { Ok(text) });
     text.and_then(|text| parse(path, &text)).map_err(|what| {
         Failure::new(format_args!("configuration file {path}: {what}"))
             .next("write one `key: value` a line; `althing serve --help` lists the keys")
@@ -50,7 +64,7 @@ pub(super) fn parse(path: &str, text: &str) -> Result<File, String> {
         return Err("it sets ETCD_* variables: load it with systemd's EnvironmentFile= or a shell".to_owned());
     }
     check_spaces(text)?;
-    let entries = match yaml::parse(text).map_err(|error| format!("not YAML or JSON: {error}"))? {
+    let entries = match yaml::parse(text).map_err(|error| syntax_error(text, &error))? {
         Node::Map(entries) => entries,
         Node::Null => Vec::new(),
         _ => return Err("not a mapping of keys to values".to_owned()),
@@ -58,7 +72,7 @@ pub(super) fn parse(path: &str, text: &str) -> Result<File, String> {
     let mut file = File { path: path.to_owned(), ..File::default() };
     for (key, node) in entries {
         match (GROUPS.iter().find(|(group, _)| group.eq_ignore_ascii_case(key.trim())), node) {
-            (_, Node::Null) => {}
+            (Some(_), Node::Null) => {}
             (Some((_, prefixes)), Node::Map(inner)) => {
                 for (inner_key, node) in inner {
                     file.insert(&format!("{key}.{inner_key}"), prefixes, &inner_key, node)?;
@@ -69,12 +83,17 @@ pub(super) fn parse(path: &str, text: &str) -> Result<File, String> {
         }
     }
     if file.values.is_empty() {
-        if let Some(unknown) = file.warnings.first() {
-            return Err(format!("it has no known key: {unknown}"));
-        }
         file.warnings.push(format!("the configuration file {path} sets nothing"));
     }
     Ok(file)
+}
+
+/// YAML takes a comment in JavaScript's style for text, and stumbles only some lines later.
+fn syntax_error(text: &str, error: &str) -> String {
+    match text.lines().position(|line| line.trim_start().starts_with("//")) {
+        Some(index) => format!("line {} begins with //, but a comment begins with #", index + 1),
+        None => format!("not YAML or JSON: {error}"),
+    }
 }
 
 /// Text pasted from a web page may have no-break spaces, which YAML takes for letters: an indented key leaves its group.
@@ -93,18 +112,21 @@ fn check_spaces(text: &str) -> Result<(), String> {
 impl File {
     /// `shown` is the key with its group.
     fn insert(&mut self, shown: &str, prefixes: &[&str], key: &str, node: Node) -> Result<(), String> {
+        // Go matches keys in any case.
+        let key = key.trim().to_lowercase();
+        let flag = prefixes.iter().find_map(|prefix| flags::find(&format!("{prefix}{key}")));
+        if flag.is_none() && !IGNORED_KEYS.iter().any(|ignored| ignored.eq_ignore_ascii_case(shown.trim())) {
+            return Err(format!(
+                "unknown key {}; {}",
+                report::escape::controls(shown),
+                advice(prefixes, &key)
+            ));
+        }
         if matches!(node, Node::Null) {
             return Ok(());
         }
-        // Go matches keys in any case.
-        let names = || prefixes.iter().map(|prefix| format!("{prefix}{}", key.trim().to_lowercase()));
-        let Some(flag) = names().find_map(|name| flags::find(&name)) else {
-            let flag = names().find_map(|name| flags::misspelled(&name)).map(|flag| flag.name);
-            if let Some(name) = flag.or_else(|| misspelled_group(key)) {
-                let name = prefixes.iter().find_map(|prefix| name.strip_prefix(prefix)).unwrap_or(name);
-                return Err(format!("unknown key {shown}; did you mean {name}?"));
-            }
-            self.warnings.push(format!("the unknown key {shown} in {} is ignored", self.path));
+        let Some(flag) = flag else {
+            self.warnings.push(format!("etcd's key {shown} in {} has no effect", self.path));
             return Ok(());
         };
         let mut value = joined(node).ok_or_else(|| format!("{shown} takes a value, not a mapping"))?;
@@ -121,8 +143,29 @@ impl File {
     }
 }
 
+/// Names the known key that is most like an unknown one, in the group that has these prefixes.
+fn advice(prefixes: &[&str], key: &str) -> String {
+    let in_group = |name: &'static str| prefixes.iter().find_map(|prefix| name.strip_prefix(prefix));
+    let flag = prefixes.iter().find_map(|prefix| flags::misspelled(&format!("{prefix}{key}")));
+    if let Some(name) = flag.and_then(|flag| in_group(flag.name)).or_else(|| misspelled_group(key)) {
+        return format!("did you mean {name}?");
+    }
+    let key = key.replace('_', "-");
+    let offered = flags::all().filter(|flag| matches!(flag.support, Support::Offered { .. }));
+    let names = offered.filter_map(|flag| in_group(flag.name));
+    // People shorten a key more often than they garble it, as in `encryption-key` or `ca-file`.
+    let likeness = |name: &str| match name.contains(&key) {
+        true => 1.0 + 1.0 / name.len() as f64,
+        false => strsim::jaro_winkler(name, &key),
+    };
+    match names.max_by(|left, right| likeness(left).total_cmp(&likeness(right))) {
+        Some(name) => format!("the nearest known key is {name}"),
+        None => "no key of this group has an effect here".to_owned(),
+    }
+}
+
 fn misspelled_group(key: &str) -> Option<&'static str> {
-    let key = key.to_lowercase().replace('_', "-");
+    let key = key.replace('_', "-");
     let is_close =
         |group: &&str| group.len().abs_diff(key.len()) <= 2 && strsim::osa_distance(group, &key) <= 2;
     GROUPS.into_iter().map(|(group, _)| group).find(is_close)
@@ -205,19 +248,67 @@ mod tests {
     }
 
     #[test]
-    fn unknown_and_repeated_keys_get_a_warning() {
-        let file =
-            parse("f", "name: a\nname: b\npeer-transport-security: {ca-file: x}\nours: [{a: 1}]").unwrap();
+    fn any_other_unknown_key_is_refused_with_the_nearest_one() {
+        for (line, nearest) in [
+            ("encryption-key: /k", "encryption-key-file"),
+            ("encryption-key:", "encryption-key-file"),
+            ("backup-dir: /b", "backup-"),
+            ("requirepass: swordfish", ""),
+            ("ours: [{a: 1}]", ""),
+            ("client-transport-security: {ca-file: x}", "trusted-ca-file"),
+            ("peer-transport-security: {ca-file: x}", "trusted-ca-file"),
+        ] {
+            let refusal = refusal(&format!("name: a\n{line}"));
+            assert!(refusal.contains(&format!("; the nearest known key is {nearest}")), "{refusal}");
+            assert!(refusal.starts_with("unknown key ") && !refusal.contains("swordfish"), "{refusal}");
+        }
+    }
+
+    #[test]
+    fn every_key_of_etcd_passes() {
+        let list = include_str!("flags/etcd.txt").lines().filter(|line| !line.starts_with('#'));
+        let mut lines = Vec::from_iter(list.flat_map(str::split_whitespace).map(|key| format!("{key}: x")));
+        let security = "cert-file key-file client-cert-file client-key-file client-cert-auth trusted-ca-file auto-tls \
+                        allowed-cn allowed-hostname skip-client-san-verification";
+        for (group, keys) in [
+            ("client-transport-security", security),
+            ("peer-transport-security", security),
+            ("socket-options", "reuse-port reuse-address"),
+            (
+                "discovery-config",
+                "token endpoints request-timeout dial-timeout keepalive-time keepalive-timeout",
+            ),
+        ] {
+            lines.extend(keys.split(' ').map(|key| format!("{group}: {{{key}: x}}")));
+        }
+        lines.push("experimental-snapshot-catch-up-entries: 1".to_owned());
+        for line in lines {
+            assert_eq!(
+                values(&line).len(),
+                usize::from(!line.contains("client-transport-security: {skip")),
+                "{line}"
+            );
+        }
+        let nested = "name: a\ndiscovery-config: {secure: {insecure-transport: true}, auth: }";
+        assert_eq!(
+            parse("f", nested).unwrap().warnings,
+            ["etcd's key discovery-config.secure in f has no effect"]
+        );
+    }
+
+    #[test]
+    fn a_repeated_key_gets_a_warning() {
+        let file = parse("f", "name: a\nname: b").unwrap();
         assert_eq!(file.values["name"].text, "b");
-        assert_eq!(file.warnings.len(), 3, "{:?}", file.warnings);
-        assert_eq!(file.warnings[1], "the unknown key peer-transport-security.ca-file in f is ignored");
+        assert_eq!(file.warnings, ["name is set twice in f: the last value is used"]);
     }
 
     #[test]
     fn another_kind_of_file_is_refused() {
         assert!(refusal("- a\n- b").starts_with("not a mapping"));
+        assert!(refusal("// saved\n{\n  \"name\": \"a\"\n}").starts_with("line 1 begins with //"));
         assert!(refusal("{").starts_with("not YAML"));
-        assert!(refusal("apiVersion: v1\nkind: Pod").starts_with("it has no known key"));
+        assert!(refusal("apiVersion: v1\nkind: Pod").starts_with("unknown key apiVersion"));
         assert!(refusal("# member\nETCD_NAME=a").contains("EnvironmentFile"));
         assert!(refusal("name: {a: b}").contains("not a mapping"));
     }
@@ -248,6 +339,8 @@ mod tests {
             let values = read(bytes).unwrap().values;
             assert_eq!((&*values["name"].text, &*values["data-dir"].text), ("é", "d"));
         }
+        assert!(read(b" \n".into()).unwrap_err().what().ends_with("it is empty"));
+        assert!(read(b"# all defaults".into()).unwrap().values.is_empty());
         assert!(read(vec![b'#'; 2 << 20]).unwrap_err().what().contains("limit"));
         assert!(super::read("/dev/zero").unwrap_err().what().contains("limit"));
     }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::TcpListener;
 
-use crate::process::{Server, althing, free_port, run, serve, stdout_of, text, wait_for};
+use crate::process::{althing, free_port, run, stdout_of, text, wait_for};
 
 #[test]
 fn it_names_what_a_start_would_refuse_and_neither_creates_nor_binds_anything() {
@@ -90,7 +90,9 @@ fn a_member_without_credentials_for_its_backups_is_warned_of_serves_and_alerts()
     let warnings = text(&member().arg("--check").output().unwrap().stderr);
     assert!(warnings.contains("write no backups: there are no credentials"), "{warnings}");
 
-    let _member = serve(member());
+    let mut member = cluster::process::Logged::start(&mut member()).unwrap();
+    member.wait_for_line("may hold backups but cannot be read").unwrap();
+    wait_for("the decision", || run(&["--endpoints", &client, "begin-anew"]).status.success().then_some(()));
     stdout_of(&["--endpoints", &client, "put", "k", "v"]);
     wait_for("the doctor's finding", || {
         text(&run(&["--endpoints", &client, "doctor"]).stdout).contains("no usable credentials").then_some(())
@@ -100,8 +102,8 @@ fn a_member_without_credentials_for_its_backups_is_warned_of_serves_and_alerts()
 #[test]
 fn no_file_can_ask_for_it() {
     let file = tempfile::NamedTempFile::new().unwrap();
-    fs::write(&file, "check: true\nheartbeat-interval: 20\nelection-timeout: 200").unwrap();
-    let server = Server::start_with(&[&format!("--config-file={}", file.path().display())]);
-    assert!(server.process.said().contains("the unknown key check"));
+    fs::write(&file, "check: true").unwrap();
+    let output = run(&["serve", &format!("--config-file={}", file.path().display())]);
+    assert!(!output.status.success() && text(&output.stderr).contains("unknown key check"), "{output:?}");
     assert!(config::flags::find("check").is_none(), "a flag of the table is a variable too");
 }
