@@ -10,6 +10,7 @@ use clap::{Args, Subcommand};
 use client::Client;
 use destination::Destination;
 use report::failure::{Failure, Outcome};
+use secret::{Secret, SecretUrl};
 
 use crate::key_file::KeyFileArg;
 use restore::RestoreArgs;
@@ -37,14 +38,15 @@ struct CommonArgs {
     /// for a Redis keyspace, an RDB file or redis://[[USER]:PASSWORD@]HOST[:PORT]; for a ZooKeeper keyspace, ZooKeeper's dataDir or snapshot file;
     /// for the registry, consul://HOST[:PORT]
     #[arg(value_name = "SOURCE")]
-    source: String,
-    /// Keep copying the source's changes; on Ctrl-C, drain them and finish
+    source: SecretUrl,
+    /// Keep copying the source's changes; on Ctrl-C, cut over and leave the source refusing writes, if it allows that
     #[arg(long)]
     follow: bool,
-    /// Cut over from Redis while its clients write: pause their writes, drain them, and leave Redis refusing writes
-    #[arg(long, requires = "follow")]
-    fence_source: bool,
-    /// Do not examine a running source: take over none of a Redis' users and settings, and let protected data into an open cluster
+    /// Says what --follow does anyway
+    #[arg(long = "fence-source", requires = "follow", hide = true)]
+    _fence_source: bool,
+    /// Do not examine the source: take over none of a Redis' users and settings, leave out an etcd's users whose names are taken, and let
+    /// protected data into an open cluster
     #[arg(long)]
     skip_plan: bool,
     /// ZooKeeper's dataLogDir, if its transaction logs are not in SOURCE
@@ -78,9 +80,9 @@ pub struct SourceLogin {
     /// Private key of that certificate, in PEM
     #[arg(long, value_name = "FILE", requires = "source_cert")]
     source_key: Option<PathBuf>,
-    /// Log in to a running etcd as this user, who needs the role root
-    #[arg(long, value_name = "NAME:PASSWORD", env = "ALTHING_SOURCE_USER", hide_env_values = true)]
-    source_user: Option<String>,
+    /// The login for a running source, unless its URL has one. For Consul it is :TOKEN, and etcd's user needs the role root
+    #[arg(long, value_name = "[NAME]:PASSWORD", env = "ALTHING_SOURCE_USER", hide_env_values = true)]
+    source_user: Option<Secret>,
 }
 
 impl SourceLogin {
@@ -102,10 +104,11 @@ impl SourceLogin {
             .then(|| tls::Tls::dialing(options))
             .transpose()
             .map_err(|error| Failure::new(types::with_sources(&error)))?;
-        let user = self.source_user.as_deref().filter(|user| !user.is_empty());
+        let user = self.source_user.as_ref().map(Secret::expose).filter(|user| !user.is_empty());
         let user = user
             .map(|user| {
-                user.split_once(':').ok_or_else(|| Failure::new("--source-user must be NAME:PASSWORD"))
+                user.split_once(':')
+                    .ok_or_else(|| Failure::new("--source-user must be NAME:PASSWORD, or :PASSWORD"))
             })
             .transpose()?;
         Ok(client::Credentials {
@@ -198,7 +201,7 @@ pub async fn run(client: &Client, args: &ImportArgs) -> Outcome {
         skip_plan,
         source,
         follow,
-        fence_source,
+        _fence_source: _,
         log_dir,
         bump_revision,
         is_restore,
@@ -206,16 +209,13 @@ pub async fn run(client: &Client, args: &ImportArgs) -> Outcome {
         key_file,
         login,
     } = &args.common;
+    let source = source.expose();
     if args.replace_copy && !migrate::is_redis_url(source) {
         return Err(Failure::new("--replace-copy works only with a running Redis"));
     }
-    if *fence_source && !migrate::is_redis_url(source) {
-        return Err(Failure::new("--fence-source works only with a running Redis")
-            .next("omit it, and stop the writers before you press Ctrl-C"));
-    }
     let options = migrate::ImportOptions {
         follow: *follow,
-        fences_source: *fence_source,
+        skips_checks: *skip_plan,
         replaces_copy: args.replace_copy,
         more_files: args.more_files.clone(),
         log_dir: log_dir.clone(),

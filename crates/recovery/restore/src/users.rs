@@ -11,7 +11,8 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use client::Client;
 use client::api::ApiFailure;
-use etcd_machine::AuthTable;
+use etcd_machine::{AuthTable, Scope};
+use etcd_proto::althingpb::{ChangeGrantRequest, Grant};
 use etcd_proto::authpb::{Permission, Role, User, UserAddOptions};
 use etcd_proto::etcdserverpb as pb;
 use futures_util::future::LocalBoxFuture;
@@ -65,6 +66,29 @@ impl Users {
         })
     }
 
+    /// Adds roles whose permissions hold in one keyspace, and users.
+    pub fn restore_in<'a>(
+        &'a self,
+        keyspace: &'a str,
+        auth: &'a Auth,
+    ) -> LocalBoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            for role in &auth.roles {
+                let added = self.add_role_in(Some(keyspace), role).await;
+                added.map_err(|status| failure(&named("role", &role.name), &status))?;
+            }
+            for user in &auth.users {
+                self.add_user(user).await.map_err(|status| failure(&named("user", &user.name), &status))?;
+            }
+            Ok(())
+        })
+    }
+
+    /// The permissions that a role has once it is added.
+    pub fn valid_permissions(role: &Role) -> Vec<Permission> {
+        role.key_permission.iter().cloned().filter_map(normalized).collect()
+    }
+
     /// Turns authentication on.
     pub fn enable(&self) -> LocalBoxFuture<'_, Result<(), Failure>> {
         Box::pin(async move {
@@ -101,6 +125,11 @@ impl Users {
     }
 
     pub(crate) async fn add_role(&self, role: &Role) -> Result<(), Status> {
+        self.add_role_in(None, role).await
+    }
+
+    /// Without a keyspace it uses only etcd's API.
+    async fn add_role_in(&self, keyspace: Option<&str>, role: &Role) -> Result<(), Status> {
         let name = text(&role.name);
         let request = pb::AuthRoleAddRequest { name: name.clone() };
         unless_exists(self.remote.call(&request).await)?;
@@ -112,8 +141,16 @@ impl Users {
                 );
                 continue;
             };
-            let request = pb::AuthRoleGrantPermissionRequest { name: name.clone(), perm: Some(perm) };
-            self.remote.call(&request).await?;
+            if let Some(keyspace) = keyspace {
+                let grant =
+                    Grant { scope: Scope::Keyspace(keyspace.to_owned()).to_string(), permission: Some(perm) };
+                self.remote
+                    .call(&ChangeGrantRequest { role: name.clone(), grant: Some(grant), revoke: false })
+                    .await?;
+            } else {
+                let request = pb::AuthRoleGrantPermissionRequest { name: name.clone(), perm: Some(perm) };
+                self.remote.call(&request).await?;
+            }
         }
         Ok(())
     }

@@ -42,6 +42,7 @@ use futures_util::future::LocalBoxFuture;
 use recovery_core::restore::Bumps;
 use report::failure::{Failure, Outcome};
 use restore::{Chosen, restore_directory};
+use secret::SecretUrl;
 
 /// The formats that ship. That of eventual keyspaces comes first, because those answer without a quorum.
 /// etcd's files have no magic bytes, so that format comes last and takes whatever is left.
@@ -60,10 +61,10 @@ const QUIET_PERIOD: Duration = Duration::from_millis(1500);
 /// How to import.
 #[derive(Clone, Default)]
 pub struct ImportOptions {
-    /// Keep copying the changes of a running etcd or Redis until the process is interrupted.
+    /// Keep copying the changes of a running etcd or Redis until the process is interrupted. Then cut over, and fence the source.
     pub follow: bool,
-    /// End the following of a Redis by pausing its writes, and leave it refusing them.
-    pub fences_source: bool,
+    /// Let an etcd's protected data into an open cluster, and leave out those of its users whose names are taken, instead of refusing.
+    pub skips_checks: bool,
     /// Overwrite the copy of an earlier run, even if the Redis has lost writes that the copy has. If the Redis shows no ids, this also
     /// covers each reconnection.
     pub replaces_copy: bool,
@@ -123,6 +124,26 @@ pub fn status(client: &Client, path: &Path, keys: Option<&Keyring>) -> Outcome {
     format.read(path, keys)?.report(client, &path.display().to_string(), None)
 }
 
+/// Messages about files quote their paths, so a URL with a password must never be taken for one.
+fn check_no_login_in_paths(source: &str, options: &ImportOptions) -> Result<(), Failure> {
+    let is_server = rdb::is_url(source) || consul::is_url(source);
+    let mut others = options.more_files.iter().chain(&options.log_dir);
+    if others.any(|path| is_server || path.to_string_lossy().contains("://")) {
+        return Err(
+            Failure::new("a running server cannot be imported together with files").next("name one SOURCE")
+        );
+    }
+    let has_login = source.rsplit_once('@').is_some_and(|(login, _)| login.contains(':'));
+    if has_login && !is_server && !destination::is_remote(source) && !Path::new(source).exists() {
+        let what = format!(
+            "{} is no file, and only the URL of a Redis or a Consul takes a login",
+            SecretUrl::new(source)
+        );
+        return Err(Failure::new(what).next("for an etcd, set ALTHING_SOURCE_USER=NAME:PASSWORD"));
+    }
+    Ok(())
+}
+
 /// Imports a file, a directory or a running server, and says what that was.
 ///
 /// # Errors
@@ -134,6 +155,13 @@ pub fn import<'a>(
 ) -> LocalBoxFuture<'a, Outcome> {
     Box::pin(async move {
         let (path, keys) = (Path::new(source), options.keys.as_ref());
+        check_no_login_in_paths(source, options)?;
+        if rdb::is_url(source) {
+            return match options.follow {
+                true => rdb::follow(client, source, options).await,
+                false => rdb::import_url(client, source, &options.source_credentials).await,
+            };
+        }
         if !options.more_files.is_empty() {
             let paths =
                 Vec::from_iter([path].into_iter().chain(options.more_files.iter().map(PathBuf::as_path)));
@@ -160,9 +188,7 @@ pub fn import<'a>(
         }
         let format = FORMATS.of_file(path, keys)?;
         let is_zookeeper = options.log_dir.is_some() || zookeeper::is_source(path);
-        if options.follow && rdb::is_url(source) {
-            rdb::follow(client, source, options).await
-        } else if options.follow {
+        if options.follow {
             if is_zookeeper || format.model() == Some(redis_store::MODEL) {
                 return Err(Failure::new("--follow works only with a running etcd or Redis")
                     .next("stop the writers, and omit --follow"));
@@ -172,8 +198,6 @@ pub fn import<'a>(
             // Our own formats are known by their magic bytes, and ignore `log_dir`.
             zookeeper::import(client, path, options.log_dir.as_deref(), options.bump_revision.unwrap_or(0))
                 .await
-        } else if rdb::is_url(source) {
-            rdb::import_url(client, source, &options.source_credentials).await
         } else if format.model() == Some(keyspaces::ETCD) {
             etcd::import(client, source, options).await
         } else if format.model() == Some(redis_store::MODEL) {

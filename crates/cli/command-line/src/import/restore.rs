@@ -79,7 +79,7 @@ pub async fn run(
         drill,
     }: &RestoreArgs,
 ) -> Outcome {
-    let (source, keys) = (&import.source, import.key_file.keys()?);
+    let (source, keys) = (import.source.expose(), import.key_file.keys()?);
     let when = at.map(When::At).or(before.clone().map(When::Before)).unwrap_or(When::Newest);
     let place = match (copy, replace) {
         (Some(name), _) => Place::Copy(name.clone()),

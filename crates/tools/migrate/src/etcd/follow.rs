@@ -1,13 +1,14 @@
 //! `althing import --follow`: a snapshot, then every change, until clients have stopped writing to the source.
 //!
 //! ```text
-//!   record a watch ──▶ copy a snapshot ──▶ apply what was recorded ──Ctrl-C──▶ drain ──▶ users and leases
+//!   record a watch ──▶ copy a snapshot ──▶ apply what was recorded ──Ctrl-C──▶ drain ──▶ users and leases ──▶ fence ──▶ check
 //!          ▲───────── the source compacted what comes next ───┘
 //! ```
 //!
 //! It succeeds only if the target has every revision that a client of the source wrote, and a lease for every key that
 //! names one. Leases are granted last: until then they expire at the source only, and the deletes arrive as changes.
-//! If the source has authentication on, so has the target before its first key.
+//! If the source has authentication on, so has the target before its first key. The fence comes last, so the source takes writes
+//! wherever this process dies, and a cut-over that fails leaves the source as it was.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -23,6 +24,7 @@ use super::snapshot::{EMPTY_REVISION, Snapshot};
 use super::source::{Source, WATCH_TIMEOUT};
 use super::spool::{Revisions, Spool};
 use super::target::Target;
+use super::users::UserImport;
 use crate::QUIET_PERIOD;
 use report::failure::Failure;
 
@@ -33,11 +35,11 @@ const IDLE_PAUSE: Duration = Duration::from_millis(20);
 /// How long after the first drain the writers have to stop. Once a late write was seen, the source must also stay quiet for this long.
 const QUIET_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Imports the source and follows it until Ctrl-C. Returns the users and roles that were imported.
+/// Imports the source, follows it until Ctrl-C, and fences it. Returns the source's users and roles.
 ///
 /// # Errors
 /// Either cluster refuses or stays unreachable, clients go on writing to the source, or Ctrl-C is pressed twice.
-pub(super) async fn follow(source: Source, target: &mut Target) -> Result<Auth, Failure> {
+pub(super) async fn follow(source: Source, target: &mut Target, users: &UserImport) -> Result<Auth, Failure> {
     let mut interrupts = signal(SignalKind::interrupt())
         .map_err(|error| Failure::new(format_args!("cannot listen for Ctrl-C: {error}")))?;
     let is_stopping = Cell::new(false);
@@ -48,15 +50,22 @@ pub(super) async fn follow(source: Source, target: &mut Target) -> Result<Auth, 
         interrupts.recv().await;
     };
     let work = async {
-        let mut follower = Follower::start(source, target).await?;
+        let mut follower = Follower::start(source, target, users).await?;
         follower.display.note("following the source; stop its writers, then press Ctrl-C");
+        follower.display.note(&format!(
+            "after Ctrl-C the source refuses puts; to leave it as it is, run `kill {}` instead",
+            std::process::id()
+        ));
         follower.follow(&is_stopping).await?;
-        follower.finish().await
+        let quiet_at = follower.finish(users).await?;
+        Ok::<_, Failure>((follower, quiet_at))
     };
-    tokio::select! {
-        result = work => result,
-        () = aborted => Err(Failure::new("aborted by a second Ctrl-C")),
-    }
+    let (follower, quiet_at) = tokio::select! {
+        result = work => result?,
+        () = aborted => return Err(Failure::new("aborted by a second Ctrl-C")),
+    };
+    // No signal may come between raising the fence and the check that may have to lift it.
+    follower.leave_source(quiet_at).await
 }
 
 struct Follower<'t> {
@@ -78,10 +87,18 @@ struct Feed {
 
 impl Feed {
     /// The recording starts before the snapshot is taken, so that no compaction can come between them.
-    async fn start(source: &mut Source, target: &mut Target) -> Result<Feed, Failure> {
+    /// With `first`, nothing has been written yet, and the import may still be refused for its users.
+    async fn start(
+        source: &mut Source,
+        target: &mut Target,
+        first: Option<&UserImport>,
+    ) -> Result<Feed, Failure> {
         let revision = source.revision().await?;
         let spool = Spool::record(source.endpoint(), revision, source.keys.as_ref())?;
         let snapshot = source.snapshot().await?;
+        if let Some(users) = first {
+            users.check(target.client(), &snapshot.auth).await?;
+        }
         target.lock(&snapshot.auth).await?;
         copy(&snapshot, target).await?;
         let batches = Batches::new(spool.revisions(target.revision()));
@@ -90,9 +107,13 @@ impl Feed {
     }
 }
 
-impl Follower<'_> {
-    async fn start(mut source: Source, target: &mut Target) -> Result<Follower<'_>, Failure> {
-        let feed = Feed::start(&mut source, target).await?;
+impl<'t> Follower<'t> {
+    async fn start(
+        mut source: Source,
+        target: &'t mut Target,
+        users: &UserImport,
+    ) -> Result<Follower<'t>, Failure> {
+        let feed = Feed::start(&mut source, target, Some(users)).await?;
         Ok(Follower { source, target, feed, display: LagDisplay::new(), progressed_at: Instant::now() })
     }
 
@@ -144,7 +165,7 @@ impl Follower<'_> {
     }
 
     async fn resync(&mut self) -> Result<(), Failure> {
-        self.feed = Feed::start(&mut self.source, self.target).await?;
+        self.feed = Feed::start(&mut self.source, self.target, None).await?;
         Ok(())
     }
 
@@ -168,7 +189,8 @@ impl Follower<'_> {
         Ok(())
     }
 
-    async fn finish(mut self) -> Result<Auth, Failure> {
+    /// Completes the target. Returns the revision after which no client may have written.
+    async fn finish(&mut self, users: &UserImport) -> Result<i64, Failure> {
         self.feed.leases = self.wait_until_quiet().await?;
         let quiet_at = self.target.revision();
         // Only a snapshot has the password hashes.
@@ -176,10 +198,28 @@ impl Follower<'_> {
             self.resync().await?;
         }
         self.mirror_compaction().await?;
-        self.target.finish(&self.feed.leases, &self.feed.auth).await?;
-        let latest = self.source.revision().await?;
-        if let Some(write) = self.source.client_write(quiet_at, latest).await? {
-            return Err(still_written(&write));
+        let auth = users.plan(self.target.client(), &self.feed.auth).await?;
+        self.target.finish(&self.feed.leases, &auth).await?;
+        Ok(quiet_at)
+    }
+
+    /// Fences the source, and then checks that it has acknowledged no write that the target lacks.
+    async fn leave_source(mut self, quiet_at: i64) -> Result<Auth, Failure> {
+        let mut fence = self.source.fence();
+        let fenced = async {
+            let state = fence.raise().await?;
+            let latest = self.source.revision().await?;
+            match self.source.client_write(quiet_at, latest).await? {
+                Some(write) => Err(still_written(&write)),
+                None => Ok(state),
+            }
+        };
+        match fenced.await {
+            Ok(state) => self.display.note(&state),
+            Err(failure) => {
+                fence.lift().await;
+                return Err(failure);
+            }
         }
         Ok(self.feed.auth)
     }

@@ -12,6 +12,7 @@ mod batch;
 mod claims;
 mod copy;
 mod download;
+mod fence;
 mod follow;
 mod lag;
 mod overwrite;
@@ -22,6 +23,7 @@ mod source;
 mod spool;
 mod summary;
 mod target;
+mod users;
 mod whole_cluster;
 
 use std::collections::HashSet;
@@ -46,6 +48,7 @@ use provenance::Provenance;
 use snapshot::{EMPTY_REVISION, Snapshot, Summary};
 use source::Source;
 use target::Target;
+use users::UserImport;
 pub use whole_cluster::{restore_snapshot, status};
 
 /// etcd's own file format. The client drives both directions, by etcd's API.
@@ -171,18 +174,24 @@ pub async fn import(client: &Client, source: &str, options: &ImportOptions) -> O
     let mut target = if is_file { Target::of(client).await? } else { Target::empty(client).await? };
     let (summary, has_auth) = match options.follow {
         true => {
-            let followed = follow::follow(Source::connect(source, options).await?, &mut target).await;
+            let users = UserImport::new(client, options, false);
+            let followed = follow::follow(Source::connect(source, options).await?, &mut target, &users).await;
             let auth = followed.inspect_err(|_| warn_if_written(&target))?;
             (Summary { is_verified: true, ..target.written() }, auth.is_enabled)
         }
         false => {
-            let (snapshot, is_own) = if is_file {
+            let (mut snapshot, is_own) = if is_file {
                 let (snapshot, provenance) = read_file(Path::new(source), options.keys.as_ref())?;
                 (snapshot, provenance.is_own)
             } else {
                 (fetch(source, options).await?, false)
             };
             let has_auth = snapshot.auth.is_enabled;
+            let users = UserImport::new(client, options, is_own);
+            users.check(client, &snapshot.auth).await?;
+            snapshot.auth = users.plan(client, &snapshot.auth).await?;
+            snapshot.summary.roles = snapshot.auth.roles.len();
+            snapshot.summary.users = snapshot.auth.users.len();
             let bumps = options.bumps(Path::new(source), is_own);
             (
                 import_snapshot(client, snapshot, target.takes_users(), bumps, &options.of_restore()).await?,
@@ -192,6 +201,9 @@ pub async fn import(client: &Client, source: &str, options: &ImportOptions) -> O
     };
     if client.keyspace() == Some(keyspaces::SYSTEM) {
         restore::record_fork(client, &Default::default(), true, &options.of_restore()).await?;
+    }
+    if !is_file && !options.follow {
+        eprintln!("the source still takes writes, and they are not copied; --follow ends with a cut-over");
     }
     summary::report(client, "imported", &summary, None)?;
     match has_auth && target.takes_users() && !client.json {

@@ -19,6 +19,7 @@ use tonic::{Code, Status};
 
 use super::batch::revision_of;
 use super::download::{cannot_write, download};
+use super::fence::Fence;
 use super::snapshot::Snapshot;
 use crate::ImportOptions;
 use client::{Channel, Client, Credentials, authority, refused};
@@ -70,6 +71,11 @@ impl Source {
 
     pub(super) fn endpoint(&self) -> &Endpoint {
         &self.endpoint
+    }
+
+    /// Its fence, which is not raised yet. The revision must have been read.
+    pub(super) fn fence(&self) -> Fence {
+        Fence::new(self.remote.clone(), self.latest.map_or(0, |header| header.member_id))
     }
 
     /// Downloads a snapshot, which holds at least the revision that was last read.

@@ -25,7 +25,7 @@ pub(super) struct Target {
     client: Client,
     remote: Remote,
     written: Summary,
-    /// Users and roles belong to the cluster, and are restored only with `default`.
+    /// Those of the cluster, if the keyspace is `default`. Only its import turns authentication on.
     users: Option<Users>,
     /// If authentication was turned on ahead of the users: the login, and the hash of the password that `root` got.
     locked: Option<(Session, Option<Bytes>)>,
@@ -41,9 +41,10 @@ impl Target {
         match target.revision() {
             EMPTY_REVISION => Ok(target),
             revision => Err(Failure::new(format_args!(
-                "the cluster is not empty: it is at revision {revision}, and an import keeps the revisions of the source"
+                "the keyspace {} is not empty: it is at revision {revision}, and an import keeps the revisions of the source",
+                client.keyspace().unwrap_or(keyspaces::DEFAULT)
             ))
-            .next("start a new cluster, and name it with --endpoints")),
+            .next("run `althing keyspace create NAME` and add --keyspace NAME, or name a new cluster with --endpoints")),
         }
     }
 
@@ -75,6 +76,11 @@ impl Target {
             self.locked = Some((session, root_password(auth)));
         }
         Ok(())
+    }
+
+    /// A client that may still log in, now that authentication may have been turned on.
+    pub(super) fn client(&self) -> &Client {
+        self.locked.as_ref().map_or(&self.client, |(session, _)| &session.client)
     }
 
     pub(super) fn takes_users(&self) -> bool {
@@ -171,7 +177,6 @@ impl Target {
     /// The last step: leases with their full TTL, roles, users, and authentication. From here on leases expire, so no more
     /// history can be written.
     pub(super) async fn finish(&mut self, leases: &[Lease], auth: &Auth) -> Result<(), Failure> {
-        let auth = if self.takes_users() { auth } else { &Auth::default() };
         self.grant(leases).await.map_err(|status| failure("the leases", &status))?;
         if let Some((session, password)) = self.locked.take() {
             session.finish(auth).await?;
@@ -190,6 +195,8 @@ impl Target {
             if auth.is_enabled {
                 users.enable().await?;
             }
+        } else if let Some(keyspace) = self.client.keyspace() {
+            Users::of(&self.client.in_keyspace(keyspaces::DEFAULT)).restore_in(keyspace, auth).await?;
         }
         let (leases, roles, users) = (leases.len(), auth.roles.len(), auth.users.len());
         self.written = Summary { leases, roles, users, ..self.written };
