@@ -139,8 +139,8 @@ def check_hosted_redis() -> None:
         url = server.source.replace("//", "//:{}@")
         assess("failed", server.source, says="needs a password")
         assess("failed", url.format(f"x{SECRET}"), says="password is wrong")
-        report = assess("ready", url.format(SECRET), "--watch=1s", names="without a fence", says="CONFIG GET is disabled")
-        assert report["needs"]["data_bytes"] > 1000 and "--fence-source" not in report["commands"][0]
+        report = assess("ready", url.format(SECRET), "--watch=1s", names="without a fence, password", says="CONFIG GET is disabled")
+        assert report["needs"]["data_bytes"] > 1000
     with redis() as server:
         server.pipeline([("set", "mine", 1), ("set", "theirs", bytes(5_000_000)), ("acl", "setuser", "ann", "on", ">a", "~mine", "+@all")])
         report = assess("ready", server.source.replace("//", "//ann:a@"), names="default", says="may not read every key")

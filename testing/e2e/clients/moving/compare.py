@@ -69,6 +69,7 @@ def check_redis() -> None:
             )
             follow.send_signal(signal.SIGINT)
         assert follow.returncode == 0
+        source.call("config", "set", "min-replicas-to-write", 0)
         under_writes(lambda _: source.call("incr", "k1"), 0.01, lambda: compare(ours, source.source, "incomplete", "k1"))
         copy.pipeline([("del", "k2"), ("set", "extra", 1), ("hset", "hash", "b", 3), ("persist", "session")])
         copy.pipeline([("pfadd", "count", *range(500, 600)), ("xack", "stream", "g", source.call("xrange", "stream", "-", "+")[0][0])])

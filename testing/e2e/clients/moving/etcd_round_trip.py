@@ -114,6 +114,7 @@ def slow_writer_fails_the_import() -> None:
                 time.sleep(1)
                 old.put("/orders/last", "a")
             said = follow.stderr.read()
+        old.put("/orders/last", "a failed cut-over leaves no fence")
     assert follow.returncode == 1 and "error: clients still write to the source: a put of the key /orders/last" in said, said
     print("ok   one write a second fails the import, which names the key")
 
@@ -138,6 +139,8 @@ def round_trip() -> None:
         stopped = time.monotonic()
         follow.send_signal(signal.SIGINT)
         assert follow.wait() == 0
+        assert b"space exceeded" in old.send("POST", "/v3/kv/put", {"key": "bGF0ZQ=="})[1], "a forgotten writer loses its put"
+        subprocess.run([program("etcdctl"), f"--endpoints=127.0.0.1:{old.port}", "alarm", "disarm"], check=True, capture_output=True)
         mirror = background(program("etcdctl"), "make-mirror", new.endpoints, f"127.0.0.1:{old.port}")
         watcher.point_at(new.etcd.port)
         wait_until(lambda: old.revision() > new.etcd.revision())

@@ -97,17 +97,17 @@ def run_commands(report: Any, ours: Member, **placeholders: str) -> str:
 
 
 def check_users() -> None:
-    """The member's port has no options, and a client is connected to it before the import."""
+    """The member's port has no options."""
     with redis() as source, member("redis") as ours:
         source.pipeline([("acl", "setuser", name, f">{SECRET}", *rules.split()) for name, rules in USERS.items()])
         source.pipeline([("set", "private", 1), ("config", "set", "requirepass", SECRET, "maxmemory", "6gb", "timeout", 900)])
         port, url = ours.ports["redis"], with_login(source.source)
-        early = Redis(port)
-        assert early.call("dbsize") == 0
+        assert "authentication is off" in ours.run("import", url).stderr and Redis(port).call("dbsize") == 0
+        ours.enable_authentication()
         printed = althing("assess", url).stdout.split("\nPlan\n")[1].split("\n\n")[0]
         said = ours.must("import", url).stderr
         assert re.findall("plan: (.*)", said) == [it.strip() for it in printed.splitlines()] and SECRET not in said, said
-        assert early.input.read() == b"" and Redis(port).call("get", "private").startswith("NOAUTH")
+        assert Redis(port).call("get", "private").startswith("NOAUTH")
         for login in [(name, password) for name in (*USERS, "default") for password in (SECRET, "second")]:
             assert refusals(port, *login) == refusals(source.port, *login), login
         copy = logged_in(port, SECRET)
@@ -124,12 +124,14 @@ def check_hidden_users() -> None:
     with redis("--requirepass", SECRET, "--rename-command", "ACL", "") as source, member("redis") as ours:
         ours.must("import", with_login(source.source), "--skip-plan")
         assert Redis(ours.ports["redis"]).call("dbsize") == 0
+        ours.enable_authentication()
         assert "made without users" in ours.must("import", with_login(source.source)).stderr
         assert Redis(ours.ports["redis"]).call("dbsize").startswith("NOAUTH")
         assert logged_in(ours.ports["redis"], SECRET).call("dbsize") == 0
     with redis() as source, member("redis") as ours:
         source.call("acl", "setuser", "copy", "on", f">{SECRET}", "+info", "+sync", "+psync", "+replconf")
         source.call("config", "set", "requirepass", "other")
+        ours.enable_authentication()
         assert "no user with a password" in ours.must("import", with_login(source.source, "copy")).stderr
         assert Redis(ours.ports["redis"]).call("dbsize").startswith("NOAUTH")
 
@@ -150,15 +152,18 @@ def check_restores() -> None:
     with redis("--requirepass", SECRET) as source, member("redis") as ours, tempfile.TemporaryDirectory() as directory:
         source.pipeline([("auth", SECRET), ("set", "private", 1)])
         ours.must("snapshot", "save", "--all", f"{directory}/before")
+        ours.enable_authentication()
         ours.must("import", with_login(source.source))
         ours.must("snapshot", "save", "--all", f"{directory}/after")
         for flags in ((), ("--keyspace=redis",)):
             with member("redis") as other:
+                if flags:
+                    other.enable_authentication()
                 other.must("snapshot", "restore", f"{directory}/after", *flags)
                 assert Redis(other.ports["redis"]).call("get", "private").startswith("NOAUTH")
-        replace = [program("althing"), "snapshot", "restore", "before", "--keyspace=redis", "--replace", ours.endpoints]
+        replace = [program("althing"), "snapshot", "restore", "before", "--keyspace=redis", "--replace", ours.endpoints, *ours.login]
         subprocess.run(replace, cwd=directory, check=True)
-        assert Redis(ours.ports["redis"]).call("dbsize").startswith("NOAUTH")
+        assert "auth: required" in ours.must("keyspace", "show", "redis").stdout
 
 
 def check_full_cache() -> None:
@@ -195,23 +200,65 @@ def check_sentinels() -> None:
             report = assess(source.source)
             (warning,) = report["warnings"]
             assert warning["name"] == "shop" and f"127.0.0.1:{port}" in warning["detail"], warning
-            assert report["member_flags"] == ["--listen shop=127.0.0.1:6379"] and "--keyspace shop" in report["commands"][0], report
+            assert report["member_flags"] == ["--listen shop=tcp://127.0.0.1:6379"] and "--keyspace shop" in report["commands"][0], report
             assert [it["kind"] for it in assess(source.source, "--keyspace=other")["warnings"]] == ["sentinel", "keyspace"]
 
 
 def check_etcd() -> None:
+    """Users come along into a named keyspace, and get nothing else. No name that the cluster has is merged."""
     with etcd() as source:
         source.put("private", "1")
-        source.call("POST", "/v3/auth/user/add", {"name": "root", "password": SECRET})
-        source.call("POST", "/v3/auth/user/grant", {"user": "root", "role": "root"})
-        source.call("POST", "/v3/auth/enable", {})
+        etcdctl = [program("etcdctl"), f"--endpoints=127.0.0.1:{source.port}"]
+        people = [f"user add root:{SECRET}", "user grant-role root root", f"user add ann:{SECRET}", "role add app", "user grant-role ann app"]
+        for line in (*people, "role grant-permission app read private", "auth enable"):
+            subprocess.run([*etcdctl, *line.split()], check=True, capture_output=True)
         words = [source.source, f"--source-user=root:{SECRET}", "--keyspace=events"]
         report = assess(*words)
         with planned_member(report) as (ours, _):
             assert "with a login, but" in ours.run("import", *words).stderr
+            ours.must("put", "private", "ours")
+            for line in ("role add app", "role grant-permission app read private", "user add bob:his", "user grant-role bob app"):
+                ours.must(*line.split())
             run_commands(report, ours)
+            for user, keyspace, may_read in [
+                (f"ann:{SECRET}", "events", True),
+                (f"root@events:{SECRET}", "events", True),
+                (f"ann:{SECRET}", "default", False),
+                (f"root@events:{SECRET}", "default", False),
+                ("bob:his", "default", True),
+            ]:
+                assert (ours.run("get", "private", f"--keyspace={keyspace}", f"--user={user}").returncode == 0) == may_read, (user, keyspace)
             assert ours.run("get", "private", "--keyspace=events").returncode != 0
-            assert "1" in ours.must("get", "private", "--keyspace=events", f"--user=ann:{SECRET}").stdout
+
+            ours.login = [f"--user=root:{SECRET}"]
+            assert "--keyspace NAME" in ours.run("import", *words[:2]).stderr
+            ours.must("keyspace", "create", "again")
+            assert "same names as the source's: ann;" in ours.run("import", *words[:2], "--keyspace=again").stderr
+            assert "left out the source's users ann," in ours.must("import", *words[:2], "--keyspace=again", "--skip-plan").stderr
+            assert ours.run("auth", "check", "ann", "read", "private", "--keyspace=again").returncode == 1
+
+
+def check_passwords_are_not_shown() -> None:
+    with redis("--requirepass", SECRET) as source, member("redis") as ours:
+        url = with_login(source.source)
+        for words, variables in [([url], {}), ([source.source, "--source-user", f":{SECRET}"], {}), ([source.source], {"ALTHING_SOURCE_USER": f":{SECRET}"})]:
+            command = [program("althing"), "import", "--follow", "--skip-plan", *words, ours.endpoints]
+            with subprocess.Popen(command, stderr=subprocess.PIPE, text=True, env={**os.environ, **variables}) as follow:
+                is_following = follow.stderr and any(line.startswith("following") for line in follow.stderr)
+                shown = Path(f"/proc/{follow.pid}/cmdline").read_text()
+                follow.kill()
+            assert is_following and "--follow" in shown and SECRET not in shown, shown
+        for words in (
+            ["import", url.replace("redis", "reddis")],
+            ["import", url.replace("redis", "http")],
+            ["import", url, url],
+            ["import", url, "--log-dir=."],
+            ["assess", url, url],
+            ["fallback", "status", url],
+            ["snapshot", "restore", url.replace("redis", "zookeeper")],
+        ):
+            done = ours.run(*words)
+            assert done.returncode != 0 and SECRET not in done.stdout + done.stderr, done
 
 
 def check_consul() -> None:

@@ -230,10 +230,15 @@ class Member:
     def __init__(self, server: starter.Member) -> None:
         self.process, self.ports, port = server.process, server.ports, server.client_port
         self.etcd, self.consul = Etcd(port), Consul(port)
-        self.endpoints = f"--endpoints=127.0.0.1:{port}"
+        self.endpoints, self.login = f"--endpoints=127.0.0.1:{port}", list[str]()
 
     def run(self, *words: str) -> subprocess.CompletedProcess[str]:
-        return althing(*words, self.endpoints)
+        return althing(*words, self.endpoints, *self.login)
+
+    def enable_authentication(self) -> None:
+        for line in ("user add root:admin", "user grant-role root root", "auth enable"):
+            self.must(*line.split())
+        self.login = ["--user=root:admin"]
 
     def must(self, *words: str) -> subprocess.CompletedProcess[str]:
         done = self.run(*words)

@@ -77,20 +77,23 @@ class Checks:
         assert self.target.call("rpush orders a") == orders + 1
 
     def check_a_late_writer_is_named(self) -> None:
+        self.source.call("acl setuser default -client|pause")
         with self.importing() as it:
             it.cut_over(1, 'RPUSH on "orders"', (SNAPSHOT, self.order))
             assert "name=billing user=default cmd=rpush" in it.said, it.said
         self.assert_copy_is_closed()
+        self.source.call("acl setuser default +client|pause")
         with self.importing("--fence-source") as it:
             it.cut_over(0, "resuming", (SNAPSHOT, self.order), (PAUSE, self.order))
         self.assert_moved(4)
 
     def check_a_deletion_is_a_write(self) -> None:
+        self.source.call("acl setuser default -client|pause")
         with self.importing() as it:
             it.cut_over(1, 'DEL on "orders"', (SNAPSHOT, lambda: self.source.call("del orders")))
 
     def check_an_expiry_is_no_write(self) -> None:
-        self.source.call("debug set-active-expire 0")
+        self.source.pipeline(["debug set-active-expire 0", "acl setuser default -config|set"])
         with self.importing() as it:
             it.await_words("\nlag ")
             self.source.call("set session a px 1")
@@ -99,32 +102,32 @@ class Checks:
         self.order()
 
     def check_the_source_recovers_from_a_killed_import(self) -> None:
-        with self.importing("--fence-source") as it:
+        with self.importing() as it:
             it.cut_over(-signal.SIGKILL, "none differs", (PAUSE, it.process.kill))
         self.order()
         self.assert_copy_is_closed()
 
     def check_a_pause_that_runs_out_is_repeated(self) -> None:
-        with self.importing("--fence-source") as it:
+        with self.importing() as it:
             it.cut_over(0, "takes writes again", (PAUSE, self.order), (STATUS, self.order))
         self.assert_moved(3)
 
     def check_a_write_before_the_fence_is_a_failure(self) -> None:
-        with self.importing("--fence-source") as it:
+        with self.importing() as it:
             it.cut_over(1, 'RPUSH on "orders"', (FENCE, self.order))
         self.order()
 
     def check_a_failover_is_a_failure(self) -> None:
         with server("redis", "--replicaof", "127.0.0.1", str(self.source.port)) as replica:
             wait_until(lambda: replica.info("master_link_status") == "up")
-            with self.importing("--fence-source") as it:
+            with self.importing() as it:
                 it.cut_over(1, "has become a primary", (SNAPSHOT, lambda: replica.call("replicaof no one")))
         self.assert_copy_is_closed()
 
     def check_a_waiting_worker_is_released(self) -> None:
         worker = Connection(self.source.port)
         worker.socket.sendall(b"blpop jobs 0\r\n")
-        with self.importing("--fence-source") as it:
+        with self.importing() as it:
             it.cut_over(0, "writers paused")
         assert worker.read().startswith("UNBLOCKED")
 
@@ -137,16 +140,39 @@ class Checks:
             assert it.process.wait(120) == 1
         assert self.target.call("llen orders") == 1
 
-    def check_a_missing_right_is_found_before_the_copy(self) -> None:
+    def check_a_source_that_cannot_be_paused_is_fenced(self) -> None:
         self.source.call("acl setuser default -client|pause")
-        with self.importing("--fence-source") as it:
-            it.await_words("cannot fence")
-            assert it.process.wait(120) == 1
-        assert self.target.call("dbsize") == 0
+        with self.importing() as it:
+            it.cut_over(0, "the source now refuses writes")
+            assert "stop the writers" in it.said, it.said
+        self.assert_moved(1)
+
+    def check_a_scanned_source_is_fenced(self) -> None:
+        self.source.call("acl setuser default -sync -psync")
+        with self.importing() as it:
+            it.cut_over(0, "the source now refuses writes")
+            assert "SCAN and DUMP" in it.said, it.said
+        self.assert_moved(1)
+
+    def check_a_write_before_the_fence_of_a_scan_is_a_failure(self) -> None:
+        self.source.call("acl setuser default -sync -psync")
+        with self.importing() as it:
+            it.cut_over(1, "took RPUSH", (FENCE, self.order))
+        self.order()
+
+    def check_a_trial_leaves_the_source_as_it_is(self) -> None:
+        self.cluster.run("import", "--skip-plan", f"redis://127.0.0.1:{self.source.port}")
+        self.order()
+        self.target.call("flushall")
+        with self.importing() as it:
+            it.await_words("\nlag ")
+            it.process.terminate()
+            it.process.wait(120)
+        self.order()
 
     def check_a_lack_of_room_is_reported_while_following(self) -> None:
         self.target.call("config set maxmemory 100000")
-        with self.importing("--fence-source") as it:
+        with self.importing() as it:
             it.await_words("\nlag ")
             self.source.call("setrange large 200000 a")
             it.await_words("a cut-over would fail now")

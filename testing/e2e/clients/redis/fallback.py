@@ -71,8 +71,8 @@ def await_output(cluster: Cluster, text: str, *arguments: str) -> None:
     wait_until(is_said, 60, what=f"{arguments} says {text!r}")
 
 
-def move_in(cluster: Cluster, source: str, *flags: str) -> None:
-    command = cluster.command("import", "--keyspace", "redis", "--follow", source, *flags)
+def move_in(cluster: Cluster, source: str) -> None:
+    command = cluster.command("import", "--keyspace", "redis", "--follow", source)
     with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as process:
         assert process.stderr is not None
         assert any(line.startswith("following") for line in process.stderr)
@@ -107,6 +107,7 @@ def keeps_own_writes(program: str) -> None:
         # With an earlier expiry, the server's counters would explain a deletion.
         old.call("set brief 1 px 1")
         move_in(cluster, url(old))
+        old.call("config set min-replicas-to-write 0")
         ours.call("set a newer")
         old.call("del b")
         expect(cluster, 1, 'a deletion on "b"', "set", url(old))
@@ -197,7 +198,8 @@ def goes_back_with_sentinels(program: str) -> None:
 
         wait_until(lambda: views("num-slaves") == views("num-other-sentinels") == {"1"})
         source, login = url(old, f":{PASSWORD}@"), "--sentinel-login=:watch"
-        move_in(cluster, source, "--fence-source")
+        cluster.enable_authentication()
+        move_in(cluster, source)
         writer, consumer = Connection(cluster.ports[1]), Connection(cluster.ports[2])
         for connection in (writer, consumer):
             connection.call(f"auth {PASSWORD}")

@@ -16,16 +16,22 @@ class Cluster:
     """Members on the loopback interface, with the keyspace `redis`."""
 
     def __init__(self, members: list[Member]) -> None:
-        self.members = members
+        self.members, self.login = members, list[str]()
         self.ports, self.second_ports = ([it.ports[name] for it in members] for name in ("redis", "second"))
 
     def command(self, *arguments: str) -> list[str]:
-        return [self.members[0].program, "--endpoints", ",".join(it.url for it in self.members), *arguments]
+        return [self.members[0].program, "--endpoints", ",".join(it.url for it in self.members), *self.login, *arguments]
 
     def run(self, *arguments: str) -> str:
         done = subprocess.run(self.command(*arguments), capture_output=True, text=True, check=False)
         assert done.returncode == 0, (arguments, done.stdout, done.stderr)
         return done.stdout
+
+    def enable_authentication(self) -> None:
+        """A Redis with a password moves only into such a cluster."""
+        for line in ("user add root:admin", "user grant-role root root", "auth enable"):
+            self.run(*line.split())
+        self.login = ["--user=root:admin"]
 
     def kill(self, member: int) -> None:
         self.members[member].stop()

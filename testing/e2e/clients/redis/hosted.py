@@ -52,6 +52,11 @@ def hide_counters(data: bytes) -> bytes:
     return data.replace(b"cmdstat_", b"hidden__").replace(b"\nrdb_", b"\nxxx_")
 
 
+def lift_fences(nodes: list[Source]) -> None:
+    for node in nodes:
+        node.lift_fence()
+
+
 def route(nodes: list[Connection], lines: list[str]) -> None:
     """Sends each command to the node that has its key."""
     slots = [binascii.crc_hqx(line.split(" ", 2)[1].encode(), 0) % 16384 for line in lines]
@@ -174,6 +179,7 @@ class Checks(Fixture):
             new.client.call(f"incr {key}")
             running.cut_over()
             assert self.target.call(f"get {key}") == "2"
+            lift_fences(nodes)
 
     def check_a_new_node_that_got_a_slot_unseen_is_followed(self) -> None:
         nodes = self.shards(lambda: SCANNING_USER)
@@ -188,6 +194,7 @@ class Checks(Fixture):
             running.await_words("following;")
             running.cut_over()
             assert self.target.call(f"get {key}") == "1"
+            lift_fences(nodes)
 
     def follow_atomic_migration(self, migrate: Callable[[Connection, Connection, str], object]) -> None:
         """As a replica, and by a scan. `migrate` gets the giving node, the taking node and a range of slots."""
@@ -277,6 +284,7 @@ class Checks(Fixture):
             wait_until(lambda: nodes[0].client.info("role") == "master")
             self.order(nodes[0])
             running.cut_over()
+            lift_fences(nodes)
 
     def check_a_promoted_copy_is_not_overwritten(self) -> None:
         source = self.source(*HOSTED)
@@ -293,7 +301,8 @@ class Checks(Fixture):
         confined = source.url.replace("//", "//ann:a@")
         assert "RDB_FILES" in self.althing(0, "assess", confined)
         assert "NOPERM" in self.althing(1, "import", "--skip-plan", confined)
-        assert "omit --fence-source" in self.althing(1, "import", "--skip-plan", "--follow", "--fence-source", source.url)
+        self.follow("--fence-source", source.url).cut_over(0, "it is not fenced, because")
+        self.target.call("flushall")
         assert "imported: 2 keys" in self.althing(0, "import", "--skip-plan", source.url)
         assert self.target.call("incr mine") == 2
 
@@ -328,11 +337,12 @@ class Checks(Fixture):
 
     def move_secure_cluster(self, count: int) -> None:
         nodes, access = self.secure_shards("--cluster-announce-hostname", "localhost")
+        self.cluster.enable_authentication()
         clients, rounds = [node.client for node in nodes], itertools.count()
         for start in range(0, count, 5000):
             route(clients, [f"set item:{it} {it:0100} pxat {YEAR_2100_MS + it}" for it in range(start, min(count, start + 5000))])
         advice = json.loads(self.althing(0, "assess", "--json", *access))["commands"]
-        assert advice == ["althing import --keyspace second --follow " + access[-1].replace("app:secret", "USER:PASSWORD")], advice
+        assert advice[-1:] == ["althing import --keyspace second --follow " + access[-1].replace("app:secret", "USER:PASSWORD")], advice
 
         def write() -> None:
             number = next(rounds)

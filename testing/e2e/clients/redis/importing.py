@@ -44,6 +44,10 @@ class Source:
         wait_until(lambda: serves(self.port))
         self.client = Connection(self.port)
 
+    def lift_fence(self) -> None:
+        """As an operator does who goes back after a cut-over."""
+        self.client.call("config set min-replicas-to-write 0")
+
     def stop(self, how: signal.Signals = signal.SIGKILL) -> None:
         self.process.send_signal(how)
         self.process.wait(120)

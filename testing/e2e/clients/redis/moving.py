@@ -22,12 +22,12 @@ PROGRAM, ENDPOINT, PLAIN_PORT, SHARDED_PORT = sys.argv[1:]
 BACKLOG = ("--repl-backlog-size", "64mb")
 
 
-def move(keyspace: str, source: Connection, write: Callable[[], object], stop_writers: Callable[[], object], *flags: str) -> float:
+def move(keyspace: str, source: Connection, write: Callable[[], object], stop_writers: Callable[[], object]) -> float:
     """Returns the seconds from the last write until the keyspace took over."""
     url = f"redis://127.0.0.1:{source.port}"
     for is_last in (False, True):
         write()
-        command = [PROGRAM, "--endpoints", ENDPOINT, "--keyspace", keyspace, "import", "--follow", *flags, url]
+        command = [PROGRAM, "--endpoints", ENDPOINT, "--keyspace", keyspace, "import", "--follow", url]
         with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
             try:
                 said = ""
@@ -120,7 +120,7 @@ def move_cluster() -> None:
         wait_until(lambda: all("cluster_state:ok" in node.call("cluster info") for node in nodes))
         # Each node takes the keys that are its own.
         lines = [line for number in range(150) for line in (f"incr count{number}", f"rpush list{number} x")]
-        pause = move("second", nodes[1], lambda: [node.pipeline(lines) for node in nodes], lambda: None, "--fence-source")
+        pause = move("second", nodes[1], lambda: [node.pipeline(lines) for node in nodes], lambda: None)
         assert all(reply.startswith(("MOVED", "NOREPLICAS")) for node in nodes for reply in node.pipeline(lines))
         count = assert_same(nodes, Connection(int(SHARDED_PORT)))
         print(f"a cluster of three shards: {count} keys are equal; writers paused for {pause * 1000:.0f} ms")

@@ -125,7 +125,7 @@ class Checks(Fixture):
         source = self.filled()
         self.replica(source)
         forks = source.client.info("total_forks")
-        assert "--fence-source" in self.althing(0, "assess", source.url)
+        assert "without a fence" not in self.althing(0, "assess", source.url)
         assert [source.client.info(name) for name in ("sync_partial_ok", "total_forks")] == ["2", forks]
 
     def check_json_and_search_are_named_before_the_watch(self) -> None:

@@ -199,7 +199,8 @@ class OldSystem:
 
 def move_in(cluster: Cluster, old: OldSystem, application: Application) -> None:
     assert "Sentinel" in cluster.run("assess", old.url)
-    command = cluster.command("import", "--keyspace", KEYSPACE, "--follow", "--fence-source", old.url)
+    cluster.enable_authentication()
+    command = cluster.command("import", "--keyspace", KEYSPACE, "--follow", old.url)
     with subprocess.Popen(command, stderr=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True) as process:
         try:
             said = ""

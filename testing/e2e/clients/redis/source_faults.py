@@ -84,6 +84,7 @@ class Checks(Fixture):
         assert [it.name for it in source.directory.iterdir()] == ["log"]
         self.target.call("flushall")
         assert "imported: 101 keys" in self.althing(0, "import", "--skip-plan", source.url)
+        source.lift_fence()
         source.client.call("set own a")
         assert "following would erase" in self.althing(1, "fallback", "set", source.url)
         assert [it.name for it in source.directory.iterdir()] == ["log"]
@@ -170,6 +171,8 @@ class Checks(Fixture):
             source.client.call(f"set {key} a")
             self.follow(url).cut_over()
             assert self.target.pipeline([f"get {key}", "flushall"])[0] == "a"
+            assert source.client.pipeline(["rpush orders a"])[0].startswith("NOREPLICAS"), key
+            source.lift_fence()
 
     def check_a_crash_that_loses_nothing_is_followed(self) -> None:
         for flags in ((), HOSTED):
@@ -190,7 +193,7 @@ class Checks(Fixture):
         wait_until(lambda: replica.client.info("role") == "master")
         self.order(replica)
         running.kill()
-        self.follow("--fence-source", replica.url).cut_over()
+        self.follow(replica.url).cut_over()
 
     def check_a_failover_that_loses_writes_keeps_the_copy(self) -> None:
         source, replica, running = self.followed()

@@ -48,13 +48,17 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
         ("third", "requirepass another"),
     ] {
         fs::write(&path, text)?;
-        cluster.admin().run(&format!("keyspace create {keyspace} --from-config {}", path.display()))?;
+        let create = format!("keyspace create {keyspace} --from-config {}", path.display());
+        if keyspace == SECOND {
+            cluster.admin().is_refused(&create, "authentication is off")?;
+            for line in ["user add root:rootpwd", "user grant-role root root", "auth enable"] {
+                cluster.admin().run(line)?;
+            }
+        }
+        cluster.admin().run(&format!("--user root:rootpwd {create}"))?;
     }
     eventually(|| cluster.redis(SECOND, 0)?.call("auth app abc").map(drop))?;
-    ensure!(cluster.redis(SECOND, 0)?.call("get shared").is_err(), "the port is open without `auth enable`");
-    for line in ["user add root:rootpwd", "user grant-role root root", "auth enable"] {
-        cluster.admin().run(line)?;
-    }
+    ensure!(cluster.redis(SECOND, 0)?.call("get shared").is_err(), "the port is open");
     let mut connection = cluster.redis(SECOND, 0)?;
     for (command, expected) in DIALOGUE {
         connection.send_lines(&[command])?;

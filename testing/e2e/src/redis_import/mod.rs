@@ -64,7 +64,8 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
 
     let url = format!("redis://:p%40ss@127.0.0.1:{}", source.port);
     refuses(&cluster, &format!("import {}", url.replace("%40", "a")), "WRONGPASS")?;
-    println!("{}", cluster.admin().run(&format!("import {url}"))?);
+    refuses(&cluster, &format!("import {url}"), "authentication is off")?;
+    println!("{}", cluster.admin().run(&format!("import --skip-plan {url}"))?);
     refuses(&cluster, &format!("import {url}"), "is not empty")?;
     ensure!(
         fingerprint_of_backup(&cluster, "redis")? == source.fingerprint()?,
