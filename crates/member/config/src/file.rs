@@ -155,8 +155,9 @@ fn advice(prefixes: &[&str], key: &str) -> String {
     let names = offered.filter_map(|flag| in_group(flag.name));
     // People shorten a key more often than they garble it, as in `encryption-key` or `ca-file`.
     let likeness = |name: &str| match name.contains(&key) {
-        true => 1.0 + 1.0 / name.len() as f64,
-        false => strsim::jaro_winkler(name, &key),
+        true => 2.0 + 1.0 / name.len() as f64,
+        // The first measure alone rewards a common start, and prefers `backup-interval` to `backup-to` for `backup-dir`.
+        false => strsim::jaro_winkler(name, &key) + strsim::normalized_levenshtein(name, &key),
     };
     match names.max_by(|left, right| likeness(left).total_cmp(&likeness(right))) {
         Some(name) => format!("the nearest known key is {name}"),
@@ -252,7 +253,7 @@ mod tests {
         for (line, nearest) in [
             ("encryption-key: /k", "encryption-key-file"),
             ("encryption-key:", "encryption-key-file"),
-            ("backup-dir: /b", "backup-"),
+            ("backup-dir: /b", "backup-to"),
             ("requirepass: swordfish", ""),
             ("ours: [{a: 1}]", ""),
             ("client-transport-security: {ca-file: x}", "trusted-ca-file"),
