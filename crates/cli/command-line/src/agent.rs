@@ -59,9 +59,9 @@ pub struct AgentArgs {
     /// Hosts and CIDR ranges that health checks may reach, comma-separated [default: none]
     #[arg(long, value_name = "LIST")]
     pub allow_outbound: Option<AllowList>,
-    /// Let clients without a token only read the catalog, instead of giving them the agent's rights
-    #[arg(long)]
-    pub require_token: bool,
+    /// Has no effect: a client without a token is always anonymous
+    #[arg(long = "require-token", hide = true)]
+    _require_token: bool,
     /// CA certificates that verify health checks [default: the system's]
     #[arg(long, value_name = "FILE")]
     outbound_ca_file: Option<PathBuf>,
@@ -101,7 +101,7 @@ pub fn run(client: &ClientArgs, args: &AgentArgs) -> Outcome {
             gossip_key_file: args.gossip_key_file.clone(),
             http: args.http_address(),
             dns: args.dns_address(),
-            requires_token: args.require_token,
+            has_login: client.credentials.has_login(),
             data_dir: args.data_dir.clone(),
             leaves_on_terminate: args.leave_on_terminate.unwrap_or(true),
             outbound: args.outbound()?,

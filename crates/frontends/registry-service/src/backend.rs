@@ -17,10 +17,18 @@ pub(crate) const CLUSTER_NODE: &str = "althing";
 
 pub(crate) enum Backend {
     Member(Host),
-    Agent { client: Arc<dyn MemberClient>, requires_token: bool },
+    Agent { client: Arc<dyn MemberClient>, has_login: bool },
 }
 
 impl Backend {
+    /// Only a member knows.
+    pub fn is_authentication_on(&self) -> Option<bool> {
+        match self {
+            Backend::Member(host) => Some(host.users().is_enabled()),
+            Backend::Agent { .. } => None,
+        }
+    }
+
     /// The revision of the last acknowledged change of the rows that this process follows.
     pub async fn version(&self) -> Result<Revision, ApiError> {
         match self {

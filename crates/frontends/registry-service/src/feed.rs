@@ -74,6 +74,8 @@ pub(crate) async fn page(
     names: Names,
 ) -> Result<Rendering, ApiError> {
     store.barrier().await?;
+    // Read when the answer is made, since a poll may wait for long.
+    let names = || Names { is_authentication_on: registry.backend.is_authentication_on(), ..names.clone() };
     let current = store.revision();
     let last_change = store.get_local(CATALOG_VERSION)?.map_or(0, |pair| pair.mod_revision);
     // An agent that is ahead of the keyspace has followed an earlier one of the same name.
@@ -82,13 +84,15 @@ pub(crate) async fn page(
         let after = if last_change <= after { current } else { after };
         match tokio::time::timeout(POLL_WAIT.get(), store.watch(CATALOG_ROWS, after + 1).next()).await {
             Err(_) => {
-                return Ok(Page { revision: after, is_snapshot: false, rows: Vec::new(), names }.render());
+                return Ok(
+                    Page { revision: after, is_snapshot: false, rows: Vec::new(), names: names() }.render()
+                );
             }
             Ok(Ok(changes)) => {
                 let revision = changes.last().map_or(after, |last| last.revision);
                 let events = changes.iter().flat_map(|change| &change.events);
                 let rows = events.map(|event| PageRow::new(&event.kv, event.kind, runs_checks)).collect();
-                return Ok(Page { revision, is_snapshot: false, rows, names }.render());
+                return Ok(Page { revision, is_snapshot: false, rows, names: names() }.render());
             }
             Ok(Err(error)) => {
                 reached!("an agent gets the whole catalog, because its changes cannot be watched");
@@ -96,6 +100,7 @@ pub(crate) async fn page(
             }
         }
     }
+    let names = names();
     let query = Query {
         text: format!("all rows, with {names:?}"),
         rights: (!runs_checks).then_some(Bytes::from_static(b"runs no checks")),

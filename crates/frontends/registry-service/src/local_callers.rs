@@ -16,6 +16,7 @@ use types::sync::lock;
 use crate::feed::{BASE_PATH, MemberClient};
 
 const CREDENTIAL_HEADERS: [&str; 3] = ["token", "authorization", "x-consul-token"];
+const ANONYMOUS_HEADER: &str = "x-consul-token";
 /// Short, so that a heartbeat still arrives in time while no member answers.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -29,13 +30,23 @@ type Verdict = Result<Option<Arc<Policy>>, ApiError>;
 pub(crate) struct KnownCallers(Mutex<HashMap<Credentials, Verdict>>);
 
 impl KnownCallers {
-    /// Records a member's verdict, or returns the last one if there is none.
-    pub fn or_last_known(&self, credentials: &HeaderMap, verdict: Verdict) -> Verdict {
+    /// Records a member's verdict, or returns the last one if there is none. `is_authentication_on` is what the catalog's feed last said.
+    pub fn or_last_known(
+        &self,
+        credentials: &HeaderMap,
+        verdict: Verdict,
+        is_authentication_on: Option<bool>,
+    ) -> Verdict {
         let key = CREDENTIAL_HEADERS.map(|name| Some(credentials.get(name)?.as_bytes().to_vec()));
         let mut known = lock(&self.0);
         match &verdict {
             Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => {
-                return known.get(&key).cloned().unwrap_or(verdict);
+                return match (is_authentication_on, known.get(&key)) {
+                    (Some(false), None) => Ok(None),
+                    // Only while authentication was off could an anonymous caller do everything.
+                    (Some(true), Some(Ok(None))) if is_anonymous(credentials) => verdict,
+                    (_, last) => last.cloned().unwrap_or(verdict),
+                };
             }
             Err(_) => drop(known.remove(&key)),
             Ok(_) => {
@@ -49,8 +60,10 @@ impl KnownCallers {
     }
 }
 
-/// The credentials that a request shows, as headers. Without any, it has the agent's rights unless the agent `requires_token`.
-pub(crate) fn credentials<B>(request: &Request<B>, requires_token: bool) -> Result<HeaderMap, ApiError> {
+/// The credentials that a request shows, as headers.
+///
+/// A request without any gets an empty token if the agent `has_login`. A member then judges it as anonymous, and not as the agent.
+pub(crate) fn credentials<B>(request: &Request<B>, has_login: bool) -> Result<HeaderMap, ApiError> {
     let mut shown = HeaderMap::new();
     for name in CREDENTIAL_HEADERS {
         if let Some(value) = request.headers().get(name).filter(|value| !value.is_empty()) {
@@ -67,10 +80,14 @@ pub(crate) fn credentials<B>(request: &Request<B>, requires_token: bool) -> Resu
     if shown.values().any(|value| value.to_str().is_err()) {
         return Err(ApiError::invalid("token: is malformed"));
     }
-    if requires_token && shown.is_empty() {
-        return Err(ApiError::unauthenticated("Permission denied: this agent requires a token"));
+    if has_login && shown.is_empty() {
+        shown.insert(ANONYMOUS_HEADER, HeaderValue::from_static(""));
     }
     Ok(shown)
+}
+
+fn is_anonymous(credentials: &HeaderMap) -> bool {
+    credentials.values().all(HeaderValue::is_empty)
 }
 
 /// The member's side of `rights`.
@@ -79,14 +96,15 @@ pub(crate) fn encode(policy: &Policy) -> String {
 }
 
 /// The rules of the user with these credentials; `None` is all that the agent may do.
-pub(crate) async fn policy(
-    client: &dyn MemberClient,
-    credentials: HeaderMap,
-    requires_token: bool,
-) -> Result<Option<Arc<Policy>>, ApiError> {
+pub(crate) async fn policy(client: &dyn MemberClient, credentials: HeaderMap) -> Verdict {
+    // The agent has no login either, so it has no rights to lend.
     if credentials.is_empty() {
         return Ok(None);
     }
+    let refusal = match is_anonymous(&credentials) {
+        true => "Permission denied: authentication is on, so send a token",
+        false => "Permission denied: invalid or expired credentials",
+    };
     let mut request =
         Request::get(format!("{BASE_PATH}rights")).body(Bytes::new()).map_err(ApiError::internal)?;
     *request.headers_mut() = credentials;
@@ -105,11 +123,7 @@ pub(crate) async fn policy(
                 })
                 .transpose()
         }
-        // A member of an earlier release, during an upgrade. The caller could have left its token out.
-        StatusCode::NOT_FOUND if !requires_token => Ok(None),
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-            Err(ApiError::unauthenticated("Permission denied: invalid or expired credentials"))
-        }
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Err(ApiError::unauthenticated(refusal)),
         status => {
             Err(ApiError::unavailable(format_args!("a member answered the check of the token with {status}")))
         }

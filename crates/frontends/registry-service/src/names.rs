@@ -20,6 +20,9 @@ pub struct Names {
     /// Only for agents: whether the cluster's version lets strict mode ignore the case of names, and rename nodes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub claims_names: bool,
+    /// Only for agents, which go by it while no member answers: whether authentication is on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub is_authentication_on: Option<bool>,
 }
 
 impl Default for Names {
@@ -30,6 +33,7 @@ impl Default for Names {
             is_strict: false,
             lists_files: false,
             claims_names: false,
+            is_authentication_on: None,
         }
     }
 }

@@ -31,8 +31,8 @@ pub struct AgentSettings {
     pub read_definitions: ReadDefinitions,
     /// Reaches the members.
     pub client: Arc<dyn MemberClient>,
-    /// Whether a client without credentials is refused all but reads of the catalog.
-    pub requires_token: bool,
+    /// Whether the agent has a user or a client certificate, whose rights its own clients must not get.
+    pub has_login: bool,
     /// Where checks may connect.
     pub outbound: Outbound,
     /// Tells that the agent stops.
@@ -59,19 +59,12 @@ impl Registry {
     /// As for [`Registry::reload`].
     pub fn for_agent(settings: AgentSettings) -> BoxFuture<'static, Result<Arc<Registry>, ApiError>> {
         Box::pin(async move {
-            let AgentSettings {
-                node,
-                data_dir,
-                read_definitions,
-                client,
-                requires_token,
-                outbound,
-                shutdown,
-            } = settings;
+            let AgentSettings { node, data_dir, read_definitions, client, has_login, outbound, shutdown } =
+                settings;
             let (local, names) =
                 Local::new(Node { kind: NodeKind::Agent, ..node }, data_dir, read_definitions);
             local.reload().await?;
-            let backend = Backend::Agent { client: client.clone(), requires_token };
+            let backend = Backend::Agent { client: client.clone(), has_login };
             let registry = Arc::new(Registry::new(backend, Some(local), names, outbound, shutdown));
             let agent = registry.clone();
             serving::spawn(async move {

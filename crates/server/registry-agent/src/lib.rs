@@ -57,8 +57,8 @@ pub struct Config {
     pub http: SocketAddr,
     /// Where DNS listens.
     pub dns: SocketAddr,
-    /// Whether a client without credentials is refused all but reads of the catalog.
-    pub requires_token: bool,
+    /// Whether the agent has a user or a client certificate, whose rights its own clients must not get.
+    pub has_login: bool,
     /// Where registrations are kept; `None` for `NAME.agent`, if that can be used.
     pub data_dir: Option<PathBuf>,
     /// Whether its node is removed when it stops.
@@ -206,7 +206,7 @@ async fn start_registry(
         data_dir,
         read_definitions: config.machine.reader(),
         client: members.clone(),
-        requires_token: config.requires_token,
+        has_login: config.has_login,
         outbound: config.outbound.clone(),
         shutdown: tasks.shutdown(),
     };
@@ -216,9 +216,6 @@ async fn start_registry(
 impl LocalPorts {
     async fn bind(config: &Config) -> Result<LocalPorts, Failure> {
         let (http, dns) = (config.http, config.dns);
-        if !http.ip().is_loopback() && !config.requires_token {
-            tracing::warn!(%http, "the agent's HTTP API has no login: whoever reaches it has the agent's rights");
-        }
         Ok(LocalPorts {
             http: TcpListener::bind(http).await.map_err(|error| cannot_listen("http", http, &error))?,
             dns_udp: UdpSocket::bind(dns).await.map_err(|error| cannot_listen("dns", dns, &error))?,

@@ -54,7 +54,6 @@ const SECTIONS: &[(&str, &[Section])] = &[
             ("join", "Node"),
             ("listen", "Network"),
             ("allow-outbound", "Health checks"),
-            ("require-token", "Network"),
             ("outbound-ca-file", "Health checks"),
             ("log-level", "Diagnostics"),
         ],

@@ -118,6 +118,12 @@ impl CredentialArgs {
     }
 
     /// The user's name and password; asks for the password if there is a terminal.
+    /// Whether it names a user or a client certificate. It reads no file, and asks for no password.
+    pub fn has_login(&self) -> bool {
+        let users = [self.user.clone(), std::env::var("ALTHING_USER").ok()];
+        users.iter().any(|user| non_empty(user).is_some()) || non_empty(&self.cert).is_some()
+    }
+
     fn login(&self) -> Result<Option<(String, String)>, Failure> {
         // The Python package reads these too.
         let or_variable = |value, name| non_empty(value).or_else(|| non_empty(&std::env::var(name).ok()));

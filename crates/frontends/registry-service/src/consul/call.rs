@@ -133,12 +133,12 @@ impl<'r> Call<'r> {
         let rights = match (identity, &registry.backend, &registry.own) {
             (Some(identity), ..) => Rights::Of(Box::new(identity)),
             // Reads of the catalog need no right, and so no member.
-            (None, Backend::Agent { client, requires_token }, Some(local))
-                if head.method() != Method::GET =>
-            {
-                let credentials = local_callers::credentials(&head, *requires_token)?;
-                let verdict = local_callers::policy(&**client, credentials.clone(), *requires_token).await;
-                let last_known = local.callers.or_last_known(&credentials, verdict.clone());
+            (None, Backend::Agent { client, has_login }, Some(local)) if head.method() != Method::GET => {
+                let credentials = local_callers::credentials(&head, *has_login)?;
+                let verdict = local_callers::policy(&**client, credentials.clone()).await;
+                let is_authentication_on = registry.names().is_authentication_on;
+                let last_known =
+                    local.callers.or_last_known(&credentials, verdict.clone(), is_authentication_on);
                 Rights::AtAgent(if path.starts_with("/v1/agent/") { last_known } else { verdict })
             }
             (None, ..) => Rights::AtAgent(Ok(Some(Arc::default()))),

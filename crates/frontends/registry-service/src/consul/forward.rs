@@ -19,13 +19,12 @@ const FORWARD_TIMEOUT: Duration = Duration::from_secs(11 * 60);
 pub(super) async fn forward(
     registry: &Registry,
     client: &dyn MemberClient,
-    requires_token: bool,
+    has_login: bool,
     request: Request<Body>,
 ) -> Reply {
-    let credentials = local_callers::credentials(
-        &request,
-        requires_token && !request.uri().path().starts_with("/v1/status/"),
-    )?;
+    // As in Consul, the leader and the peers need no token: programs ask for them to learn whether their agent works.
+    let is_public = request.uri().path().starts_with("/v1/status/");
+    let credentials = local_callers::credentials(&request, has_login && !is_public)?;
     if request.uri().path().starts_with("/v1/session/create") {
         registry.check_owner(&registry.catalog().unwrap_or_default())?;
     }

@@ -152,15 +152,13 @@ pub(crate) fn routes<C: Caller>(registry: &Arc<Registry>) -> Vec<Route<C>> {
         })
         .rewriting(usual_spelling),
     );
-    if let Backend::Agent { client, requires_token, .. } = &registry.backend {
+    if let Backend::Agent { client, has_login, .. } = &registry.backend {
         for base in FORWARDED.map(|base| format!("{BASE_PATH}{base}")) {
             routes.retain(|route| !route.path.starts_with(&base));
             let pass_on = handler(
-                &(registry.clone(), client.clone(), *requires_token),
-                |(registry, client, requires_token), _, request| async move {
-                    Ok(forward(&registry, &*client, requires_token, request)
-                        .await
-                        .unwrap_or_else(plain_error))
+                &(registry.clone(), client.clone(), *has_login),
+                |(registry, client, has_login), _, request| async move {
+                    Ok(forward(&registry, &*client, has_login, request).await.unwrap_or_else(plain_error))
                 },
             );
             routes.push(Route::fallback(&base, Access::User, pass_on));

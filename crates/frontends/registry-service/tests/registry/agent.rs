@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_machine::{ANONYMOUS_ROLE, AuthChange, Command, Grant, Permission, PermissionKind, Scope};
 use http::{Request, Response};
 use http_body_util::BodyExt;
 use registry_catalog::{Node, Status};
@@ -26,8 +27,11 @@ pub struct Link {
 
 impl MemberClient for Link {
     fn send(&self, mut request: Request<Bytes>) -> MemberResponse<'_> {
-        if let Some(login) = &self.member.authorization {
-            request.headers_mut().entry("authorization").or_insert(login.parse().expect("a header"));
+        let has_own = ["token", "authorization", "x-consul-token"]
+            .iter()
+            .any(|name| request.headers().contains_key(*name));
+        if let Some(login) = self.member.authorization.as_ref().filter(|_| !has_own) {
+            request.headers_mut().insert("authorization", login.parse().expect("a header"));
         }
         Box::pin(async {
             if self.is_cut.load(Ordering::Relaxed) {
@@ -51,7 +55,7 @@ pub async fn start_agent_with(
 ) -> (Api, Arc<Link>) {
     let link = Arc::new(Link { member: member.clone(), is_cut: AtomicBool::new(false) });
     let mut settings = AgentSettings {
-        requires_token: false,
+        has_login: member.authorization.is_some(),
         node: Node { name: "app1".to_owned(), address: "127.0.0.2".to_owned(), ..Node::default() },
         data_dir: None,
         read_definitions: Arc::new(|| Ok(Definitions::new("app1", false))),
@@ -147,40 +151,65 @@ async fn an_agent_applies_its_callers_rights() {
     let (cluster, member) = start().await;
     cluster.enable_authentication("ann", "registry/services/web").await;
     let by = |api: &Api, login: &str| Api { authorization: Some(format!("Basic {login}")), ..api.clone() };
-    for requires_token in [false, true] {
-        let (agent, link) = start_agent_with(&cluster, &by(&member, "cm9vdDpyb290"), |settings| {
-            settings.requires_token = requires_token
-        })
-        .await;
-        let (root, ann, forger) =
-            (by(&agent, "cm9vdDpyb290"), by(&agent, "YW5uOmFubg=="), by(&agent, "eDp4"));
-        root.register(json!({ "Name": "db", "Check": { "TTL": "1h", "Status": "passing" } })).await;
-        ann.register(json!({ "Name": "web" })).await;
-        for path in ["/v1/agent/check/pass/service:db", "/v1/kv/a", "/v1/agent/service/deregister/db"] {
-            for (caller, status) in
-                [(&ann, 403), (&forger, 403), (&agent, if requires_token { 403 } else { 200 })]
-            {
-                assert_eq!(
-                    caller.send("PUT", path, "").await.status,
-                    status,
-                    "{path} {:?}",
-                    caller.authorization
-                );
-            }
-        }
-        assert_eq!(agent.get("/v1/catalog/services").await.status, 200);
-
-        link.is_cut.store(true, Ordering::Relaxed);
-        for (caller, name, status) in [(&ann, "web", 200), (&ann, "db", 403), (&forger, "web", 503)] {
-            assert_eq!(
-                caller
-                    .send("PUT", "/v1/agent/service/register", json!({ "Name": name }).to_string())
-                    .await
-                    .status,
-                status
-            );
+    let (agent, link) = start_agent(&cluster, &by(&member, "cm9vdDpyb290")).await;
+    let (root, ann, forger) = (by(&agent, "cm9vdDpyb290"), by(&agent, "YW5uOmFubg=="), by(&agent, "eDp4"));
+    root.register(json!({ "Name": "db", "Check": { "TTL": "1h", "Status": "passing" } })).await;
+    ann.register(json!({ "Name": "web" })).await;
+    for path in ["/v1/agent/check/pass/service:db", "/v1/kv/a", "/v1/agent/service/deregister/db"] {
+        for caller in [&ann, &forger, &agent] {
+            assert_eq!(caller.send("PUT", path, "").await.status, 403, "{path} {:?}", caller.authorization);
         }
     }
+    assert_eq!(agent.get("/v1/catalog/services").await.status, 200);
+    assert_eq!(agent.send("GET", "/v1/status/peers", "").await.status, 200);
+
+    link.is_cut.store(true, Ordering::Relaxed);
+    for (caller, name, status) in
+        [(&ann, "web", 200), (&ann, "db", 403), (&forger, "web", 503), (&agent, "web", 503)]
+    {
+        assert_eq!(status_of_registering(caller, name).await, status, "{name} {:?}", caller.authorization);
+    }
+}
+
+#[sim_test::test]
+async fn a_caller_without_a_token_has_the_rights_of_the_anonymous_role() {
+    let (cluster, member) = start().await;
+    cluster.enable_authentication("ann", "").await;
+    let permission =
+        Permission { kind: PermissionKind::ReadWrite, key: "web".into(), range_end: Bytes::new() };
+    let grant = Grant { scope: Scope::Services, permission };
+    let change = AuthChange::Scoped { role: ANONYMOUS_ROLE.to_owned(), grant, revokes: false };
+    cluster.host.keyspace(service_kit::DEFAULT).unwrap().propose(Command::Auth(change)).await.unwrap();
+    let as_root = Api { authorization: Some("Basic cm9vdDpyb290".to_owned()), ..member };
+    let (agent, link) = start_agent(&cluster, &as_root).await;
+    for is_cut in [false, true] {
+        link.is_cut.store(is_cut, Ordering::Relaxed);
+        assert_eq!(status_of_registering(&agent, "web").await, 200);
+        assert_eq!(status_of_registering(&agent, "db").await, 403);
+    }
+}
+
+/// Its certificate or password may be there only for later, and its first caller may come during an outage.
+#[sim_test::test]
+async fn an_agent_with_a_login_takes_anybodys_registration_in_an_outage_only_if_authentication_was_off() {
+    let (cluster, member) = start().await;
+    let as_root = Api { authorization: Some("Basic cm9vdDpyb290".to_owned()), ..member };
+    let (agent, link) = start_agent(&cluster, &as_root).await;
+    agent.get("/v1/catalog/services").await;
+    link.is_cut.store(true, Ordering::Relaxed);
+    assert_eq!(status_of_registering(&agent, "web").await, 200);
+    link.is_cut.store(false, Ordering::Relaxed);
+    assert_eq!(status_of_registering(&agent, "db").await, 200);
+
+    cluster.enable_authentication("ann", "").await;
+    // Longer than one poll of the catalog.
+    tokio::time::sleep(Duration::from_secs(25)).await;
+    link.is_cut.store(true, Ordering::Relaxed);
+    assert_eq!(status_of_registering(&agent, "web").await, 503);
+}
+
+async fn status_of_registering(caller: &Api, name: &str) -> u16 {
+    caller.send("PUT", "/v1/agent/service/register", json!({ "Name": name }).to_string()).await.status
 }
 
 #[sim_test::test]

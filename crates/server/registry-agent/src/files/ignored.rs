@@ -7,7 +7,7 @@ const SETTINGS: [(&str, &str); 11] = [
     ("bind_addr client_addr addresses ports serf_lan", "use --listen"),
     ("advertise_addr*", "use --advertise"),
     ("encrypt*", "use --gossip-key-file"),
-    ("acl*", "use --user and --require-token"),
+    ("acl*", "use --user"),
     (
         "tls* verify_* ca_file ca_path cert_file key_file server_name auto_encrypt",
         "use --cacert, --cert and --key to reach the members",

@@ -71,7 +71,7 @@ fn a_file_that_is_cut_within_a_block_is_refused() {
 fn settings_are_taken_or_named() {
     let files = read("node_name = \"app1\"\nretry_join = [\"a\", \"b\"]\nacl { enabled = true }").unwrap();
     assert_eq!((files.node_name.unwrap().text.as_str(), files.join.len()), ("app1", 2));
-    assert!(files.warnings[0].ends_with("a.hcl:3: acl is ignored: use --user and --require-token"));
+    assert!(files.warnings[0].ends_with("a.hcl:3: acl is ignored: use --user"));
 }
 
 fn read(text: &str) -> Result<Files, String> {
