@@ -145,14 +145,10 @@ impl Locks {
             )
         };
         let advice = "restart its holder, or break the lock: `althing work` lists it, and `althing work break` frees it";
-        let condition = match self.host.users().is_enabled() {
-            true => Condition::warning("lock_stalled", cause("a lock", &format!("fence {fence}")), advice)
-                .naming(format!("the lock {name:?}, held by {holder}"), true),
-            false => {
-                Condition::warning("lock_stalled", cause(&format!("the lock {name:?}"), &holder), advice)
-            }
-        };
-        condition.in_keyspace(keyspace).about("lock", keyspace)
+        Condition::warning("lock_stalled", cause(&format!("the lock {name:?}"), &holder), advice)
+            .for_root(cause("a lock", &format!("fence {fence}")))
+            .in_keyspace(keyspace)
+            .about("lock", keyspace)
     }
 
     fn context(&self, table: Table, recording: Recording) -> Context {

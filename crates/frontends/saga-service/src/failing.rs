@@ -24,8 +24,7 @@ pub(crate) struct Failing {
 
 struct Failure {
     since: Instant,
-    /// The last error, unless the transaction belongs to a user: every user may read a condition.
-    error: Option<String>,
+    last_error: String,
 }
 
 /// Lists one transaction until this is dropped.
@@ -48,15 +47,14 @@ impl Failing {
         };
         let (gid, oldest) = lasting().min_by_key(|(_, failure)| failure.since)?;
         let failed = format!("has been failing for over {} s", FAILING_FOR_MAX.as_secs());
-        let (mut cause, named) = match &oldest.error {
-            Some(error) => (format!("saga {gid} {failed}: {error}"), gid.as_str()),
-            None => (format!("a saga {failed}"), ""),
+        let more = match lasting().count() - 1 {
+            0 => String::new(),
+            others => format!(" (and {others} more)"),
         };
-        if let others @ 1.. = lasting().count() - 1 {
-            cause += &format!(" (and {others} more)");
-        }
+        let cause = format!("saga {gid} {failed}: {}{more}", oldest.last_error);
         let advice = "start or repair the service that they call; the dashboard's page Sagas shows each call";
-        Some(Condition::warning("sagas_failing", cause, advice).about("saga", named))
+        let condition = Condition::warning("sagas_failing", cause, advice).about("saga", gid);
+        Some(condition.for_readers("sagas", gid, format!("a saga {failed}{more}")))
     }
 
     pub(crate) fn count(&self, counts: &mut WorkCounts) {
@@ -73,25 +71,22 @@ impl Failing {
 
 impl Tracked<'_> {
     pub(crate) fn update(&self, transaction: &Transaction) {
-        self.set(transaction.last_failure(), transaction.owner.is_some());
+        self.set(transaction.last_failure());
         lock(&self.failing.states)
             .insert(self.gid.to_owned(), (work::state(transaction), transaction.created_at));
     }
 
     /// A fork holds it, so it makes no calls that could fail.
     pub(crate) fn hold(&self, transaction: &Transaction) {
-        self.set(None, false);
+        self.set(None);
         lock(&self.failing.states).insert(self.gid.to_owned(), (WorkState::InDoubt, transaction.created_at));
     }
 
-    fn set(&self, error: Option<&str>, has_owner: bool) {
+    fn set(&self, error: Option<&str>) {
         let mut failures = self.failing.failures();
         let since = failures.remove(self.gid).map_or_else(Instant::now, |failure| failure.since);
         if let Some(error) = error {
-            failures.insert(
-                self.gid.to_owned(),
-                Failure { since, error: (!has_owner).then(|| error.to_owned()) },
-            );
+            failures.insert(self.gid.to_owned(), Failure { since, last_error: error.to_owned() });
         }
     }
 }
@@ -108,23 +103,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_lasting_failures_are_reported_and_a_users_saga_is_not_named() {
+    fn only_lasting_failures_are_reported_and_named_only_to_the_sagas_readers() {
         let failing = Failing::default();
         let later =
             || failing.condition(Instant::now() + 2 * FAILING_FOR_MAX).map(|condition| condition.cause);
         let tracked = failing.track("order-1");
-        tracked.set(Some("connection refused"), false);
+        tracked.set(Some("connection refused"));
         assert_eq!(failing.condition(Instant::now()), None);
         assert_eq!(later().unwrap(), "saga order-1 has been failing for over 30 s: connection refused");
-        tracked.set(Some("connection refused"), true);
-        assert_eq!(later().unwrap(), "a saga has been failing for over 30 s");
+        let mut hidden = failing.condition(Instant::now() + 2 * FAILING_FOR_MAX).unwrap();
+        hidden.redact(|needed| (needed.scope.as_deref(), &*needed.name) != (Some("sagas"), "order-1"));
+        assert_eq!(hidden.cause, "a saga has been failing for over 30 s");
+        assert_eq!(hidden.subject.unwrap().id, "");
         let second = failing.track("order-2");
-        second.set(Some("timed out"), false);
+        second.set(Some("timed out"));
         assert!(later().unwrap().ends_with(" (and 1 more)"));
         drop(second);
-        tracked.set(None, false);
+        tracked.set(None);
         assert_eq!(later(), None);
-        tracked.set(Some("timed out"), false);
+        tracked.set(Some("timed out"));
         drop(tracked);
         assert_eq!(later(), None);
     }

@@ -12,6 +12,8 @@ use crate::overdue;
 use crate::record::now_ms;
 use crate::term::Term;
 
+const LIST_OPEN: &str = "althing tx list --open";
+
 /// As in the alert on prepared branches.
 pub const PREPARED_AGE_MAX: Duration = Duration::from_secs(30);
 /// A scan that has failed for this long needs an operator.
@@ -41,27 +43,39 @@ pub fn write(term: Option<&Term>, text: &mut Text) {
     }
 }
 
+/// Shows a condition only to the users of its resource. Others read that a resource `what`.
+pub(crate) fn for_users_of(target: &Target, condition: Condition, what: &str) -> Condition {
+    match target {
+        Target::Resource(name) => condition.for_readers("resources", name, format!("a resource {what}")),
+        Target::Keyspace(_) | Target::Outbox => condition,
+    }
+}
+
 /// What an operator has to act on.
 pub fn report_health(term: &Term, report: &mut Report) {
     let damaged = term.open_transactions().iter().filter(|live| live.record().needs_operator()).count();
     if damaged > 0 {
         let cause = format!("transactions that may not have ended alike everywhere: {damaged}");
-        report.add(
-            Condition::critical("transaction_damage", cause, "althing tx list --open")
-                .about("transaction", ""),
-        );
+        report.add(Condition::critical("transaction_damage", cause, LIST_OPEN).about("transaction", ""));
     }
     if let Some(id) = term.unreadable().first() {
         let cause = format!("the record of transaction {id} is unreadable");
         report.add(
             Condition::critical("transaction_unreadable", cause, format!("althing tx show {id}"))
-                .about("transaction", ""),
+                .about("transaction", "")
+                .for_root("the record of a transaction is unreadable")
+                .with_public_advice(LIST_OPEN),
         );
     }
     for (target, scan) in term.scans().iter().filter(|(target, _)| matches!(target, Target::Resource(_))) {
         if scan.failing_since.is_some_and(|since| since.elapsed() > FAILING_FOR_MAX) {
-            let cause = format!("{target} cannot be scanned, so its orphaned branches stay prepared");
-            report.add(Condition::warning("resource_scan_failing", cause, "althing resource list"));
+            let what = "cannot be scanned, so its orphaned branches stay prepared";
+            let condition = Condition::warning(
+                "resource_scan_failing",
+                format!("{target} {what}"),
+                "althing resource list",
+            );
+            report.add(for_users_of(target, condition, what));
         }
     }
     outbox::report_health(term, report);
@@ -71,22 +85,25 @@ pub fn report_health(term: &Term, report: &mut Report) {
     }
 }
 
-/// It names the oldest such transaction that belongs to no user.
+/// It names the oldest such transaction, to `root`.
 fn stays_prepared(term: &Term, target: &Target, age: Duration) -> Condition {
     let open = term.open_transactions();
-    let unowned = open.iter().filter_map(|live| {
+    let waiting = open.iter().filter_map(|live| {
         let record = live.record();
-        let waits = record.user.is_none() && record.pending().any(|branch| branch.target == *target);
+        let waits = record.pending().any(|branch| branch.target == *target);
         Some((record.prepared_at_ms.filter(|_| waits)?, record.id.to_string()))
     });
-    let oldest = unowned.min().map(|(_, id)| id);
+    let oldest = waiting.min().map(|(_, id)| id);
     let (which, advice) = match &oldest {
         Some(id) => (format!("transaction {id}"), format!("althing tx show {id}")),
-        None => ("a transaction".to_owned(), "althing tx list --open".to_owned()),
+        None => ("a transaction".to_owned(), LIST_OPEN.to_owned()),
     };
-    let cause = format!("{which} is stuck: {target} has kept its branch prepared for {} s", age.as_secs());
+    let seconds = age.as_secs();
+    let cause = format!("{which} is stuck: {target} has kept its branch prepared for {seconds} s");
     Condition::warning("branch_stays_prepared", cause, advice)
         .about("transaction", &oldest.unwrap_or_default())
+        .for_root(format!("a transaction is stuck: a branch has stayed prepared for {seconds} s"))
+        .with_public_advice(LIST_OPEN)
 }
 
 /// From the scans, and from the records for participants that cannot be listed or reached.

@@ -82,7 +82,12 @@ pub fn report_health(term: &Term, report: &mut Report) {
                 "{target} has a renamed session that keeps the locks of an aborted transaction: {session}"
             );
             let advice = "end it with pg_terminate_backend, and do not set application_name inside a branch";
-            report.add(Condition::warning("session_outlasts_transaction", cause, advice));
+            let condition = Condition::warning("session_outlasts_transaction", cause, advice);
+            report.add(crate::gauges::for_users_of(
+                target,
+                condition,
+                "has a renamed session that keeps the locks of an aborted transaction",
+            ));
         }
         let count = since.values().filter(|since| since.elapsed() > OVERDUE_FOR_MAX).count();
         if count > 0 {
@@ -91,7 +96,12 @@ pub fn report_health(term: &Term, report: &mut Report) {
                 format!("{target} has sessions that keep the locks of aborted transactions: {count}{why}");
             let advice =
                 "restart the application that hangs, or let the resource's database user end its sessions";
-            report.add(Condition::warning("session_outlasts_transaction", cause, advice));
+            let condition = Condition::warning("session_outlasts_transaction", cause, advice);
+            report.add(crate::gauges::for_users_of(
+                target,
+                condition,
+                "has sessions that keep the locks of aborted transactions",
+            ));
         }
     }
 }

@@ -6,12 +6,10 @@ use std::sync::atomic::Ordering;
 
 use api_types::backup::status::{BackupStatus, DEVELOPMENT_TOKEN};
 use api_types::groups::GroupStatus;
-use api_types::health::Condition;
 use api_types::member_status::{
     AdvertisedPort, ExposedPort, MemberStatus, ModelStatus, PATH, ReplicaStatus, SharedSetting,
 };
 use config::url::Address;
-use etcd_machine::Need;
 use keyspaces::{DEFAULT, LocalReplica, RunningGroup, Usage};
 use node::Outage;
 use service_kit::{ApiError, Identity, Route, json};
@@ -184,7 +182,11 @@ impl Context {
         } else if crate::health::is_out_of_inodes() {
             obstacles.push("its disk has no inodes left".to_owned());
         }
-        obstacles.extend(crate::health::check_restart(self).map(|condition| condition.cause));
+        if let Some(mut condition) = crate::health::check_restart(self) {
+            // Every user may read the obstacles.
+            condition.redact(|_| !self.host.users().is_enabled());
+            obstacles.push(condition.cause);
+        }
         obstacles
     }
 
@@ -201,10 +203,7 @@ pub(crate) fn route(context: &Context) -> Route {
     let answer = handler(&Arc::new(context.clone()), async |context: Arc<Context>, caller: Identity, _| {
         let mut status =
             serving::spawn_blocking(move || context.status()).await.map_err(ApiError::internal)?;
-        // The status is also served while the users cannot be read.
-        if caller.allows(&[Need::Root]).unwrap_or(false) {
-            status.conditions.iter_mut().for_each(Condition::disclose);
-        }
+        status.conditions.iter_mut().chain(&mut status.rare_failures).for_each(|it| caller.redact(it));
         Ok(json::ok(&status))
     });
     Route::get(PATH, Access::User, Some(operation), answer)

@@ -85,7 +85,7 @@ impl Archive {
             match last_failure {
                 Some(error) => {
                     condition.cause += ", and an attempt has failed";
-                    condition = condition.naming(error, self.cluster.host().users().is_enabled());
+                    condition = condition.naming(error);
                 }
                 None => {
                     condition.cause +=

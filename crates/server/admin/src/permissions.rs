@@ -46,14 +46,14 @@ impl PermissionReview {
                 "unscoped_permissions",
                 format!("these roles have permissions without a scope, which hold in every keyspace and service: {}", names(&unscoped)),
                 "grant them again with --keyspace or --scope, and revoke the old ones; `althing role get ROLE` lists them",
-            ));
+            ).for_root("some roles have permissions without a scope, which hold in every keyspace and service"));
         }
         if !dangling.is_empty() {
             conditions.push(Condition::warning(
                 "permissions_for_missing_keyspace",
                 format!("these roles have permissions for a deleted keyspace, which would hold in a new one of its name: {}", names(&dangling)),
                 "revoke them; `althing role get ROLE` lists them",
-            ));
+            ).for_root("some roles have permissions for a deleted keyspace, which would hold in a new one of its name"));
         }
         Ok(conditions)
     }

@@ -27,9 +27,6 @@ pub struct Condition {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(skip)]
     pub restriction: Option<Box<Restriction>>,
-    /// Names that only `root` may read. They leave the member only through [`Condition::disclose`].
-    #[serde(skip)]
-    pub private_names: Option<String>,
 }
 
 /// Who may read the names in a condition, and what the other users read instead.
@@ -108,7 +105,6 @@ impl Condition {
             cause,
             advice,
             restriction: None,
-            private_names: None,
         }
     }
 
@@ -129,21 +125,12 @@ impl Condition {
         Condition { subject: Some(ConditionSubject { kind: kind.to_owned(), id: id.to_owned() }), ..self }
     }
 
-    /// Names the users' locks, topics or keys that it concerns. While authentication is on, they stay out of the cause.
+    /// Adds names to the cause that only `root` may read, such as those of the users' topics, or an error's text.
     #[must_use]
-    pub fn naming(mut self, names: String, is_authentication_on: bool) -> Condition {
-        self.private_names = Some(names);
-        if !is_authentication_on {
-            self.disclose();
-        }
-        self
-    }
-
-    /// Adds the private names to the cause.
-    pub fn disclose(&mut self) {
-        if let Some(names) = self.private_names.take() {
-            self.cause = format!("{} ({names})", self.cause);
-        }
+    pub fn naming(mut self, names: String) -> Condition {
+        let named = format!("{} ({names})", self.cause);
+        let public_cause = std::mem::replace(&mut self.cause, named);
+        self.for_root(public_cause)
     }
 
     /// Shows its cause only to `root`. Other users read `public_cause`.

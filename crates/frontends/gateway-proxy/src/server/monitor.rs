@@ -96,7 +96,11 @@ impl Collector for Monitor {
                 None => continue,
             };
             let advice = "renew its file, or check --gateway-acme-directory, --allow-outbound, the host's DNS record and port 80";
-            report.add(Condition::warning("gateway_certificate", cause, advice));
+            report.add(Condition::warning("gateway_certificate", cause, advice).for_readers(
+                "routes",
+                "",
+                "the gateway lacks a valid certificate for a host",
+            ));
         }
         for (name, route) in &table.by_name {
             report.conditions.extend(
@@ -311,6 +315,11 @@ fn without_instance(name: &str, route: &ActiveRoute) -> Option<Condition> {
         Condition::critical("route_without_instance", cause, advice)
             .about("service", service)
             .failing_route(name)
+            .for_readers(
+                "routes",
+                name,
+                format!("a route has no healthy instance of {service}, and answers 503"),
+            )
     })
 }
 
@@ -321,7 +330,8 @@ fn unanswered(name: &str, route: &ActiveRoute) -> Option<Condition> {
     );
     let advice =
         "look at the backends' logs, or restart them; an HTTP check would take a hung one out of the route";
-    Some(Condition::critical("route_unanswered", cause, advice).failing_route(name))
+    let condition = Condition::critical("route_unanswered", cause, advice).failing_route(name);
+    Some(condition.for_readers("routes", name, "the backends of a route leave its requests unanswered"))
 }
 
 fn stuck_backend(name: &str, route: &ActiveRoute) -> Option<Condition> {
@@ -330,10 +340,11 @@ fn stuck_backend(name: &str, route: &ActiveRoute) -> Option<Condition> {
     let others =
         if others.is_empty() { String::new() } else { format!(", and {} more are stuck", others.len()) };
     let cause = format!("the backend {address} of route {name} {first}{others}");
-    Some(Condition::warning(
-        "backend_stuck",
-        cause,
-        "look at its log, or restart it; no health check has noticed",
+    let advice = "look at its log, or restart it; no health check has noticed";
+    Some(Condition::warning("backend_stuck", cause, advice).for_readers(
+        "routes",
+        name,
+        "a backend of a route is stuck",
     ))
 }
 

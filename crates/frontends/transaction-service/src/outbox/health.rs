@@ -83,7 +83,7 @@ pub fn report_health(term: &Term, report: &mut Report) {
         report.add(
             Condition::warning(name, cause, "althing work list --kind delivery")
                 .about("delivery", "")
-                .naming(listed(&receivers), outbox.host.users().is_enabled()),
+                .naming(listed(&receivers)),
         );
     };
     let mut backlogs = outbox.backlogs();

@@ -114,7 +114,10 @@ impl<'a> Streak<'a> {
         } else {
             Condition::warning("operation_failing", cause, reason.advice)
         };
-        Condition { keyspace: keyspace.clone(), route: route.clone(), ..condition }
+        let condition = Condition { keyspace: keyspace.clone(), route: route.clone(), ..condition };
+        let Some(route) = route else { return condition };
+        let unnamed = format!("{failed} {among} requests to a route failed: {}", reason.error);
+        condition.for_readers("routes", route, unnamed)
     }
 }
 

@@ -103,7 +103,7 @@ fn refused_start(context: &Context) -> Option<Condition> {
         "mend that before the member restarts; althing serve --check with its flags tests the result";
     let condition = Condition::warning("restart_would_fail", "its next start would fail", advice);
     // The refusal may quote the configuration.
-    Some(condition.naming(failure.what().to_owned(), context.host.users().is_enabled()))
+    Some(condition.naming(failure.what().to_owned()))
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use super::facts::{Facts, Finding, Member, State};
 use super::{Problem, legacy, machine, members};
 use crate::keyspace::describe_placement;
 use crate::openapi;
+use api_types::health::Condition;
 use api_types::member_status::MemberStatus;
 use client::CallError;
 use futures_util::future::join_all;
@@ -57,7 +58,11 @@ impl DoctorRoutes {
         let serving = doctor.clone();
         doctor.host.serve_peers(&DESCRIBE, move |()| {
             let doctor = serving.clone();
-            async move { doctor.describe().await }
+            async move {
+                let mut description = doctor.describe().await?;
+                conditions(&mut description.told).for_each(|it| doctor.host.redact_for_peer(it));
+                Ok(description)
+            }
         });
         doctor
     }
@@ -74,10 +79,13 @@ impl DoctorRoutes {
         ]
     }
 
-    async fn examine(self: Arc<Self>, _: Identity, _: Request<Body>) -> Outcome {
+    async fn examine(self: Arc<Self>, caller: Identity, _: Request<Body>) -> Outcome {
         let store = self.host.keyspace(DEFAULT)?;
         let read = tokio::time::timeout(members::QUORUM_TIMEOUT, store.barrier());
-        let (members, read) = tokio::join!(self.members(), read);
+        let (mut members, read) = tokio::join!(self.members(), read);
+        for state in members.iter_mut().filter_map(|member| member.state.as_mut().ok()) {
+            conditions(&mut state.told).for_each(|condition| caller.redact(condition));
+        }
         let topology = self.keyspaces.known_topology().ok().filter(|_| self.keyspaces.has_catalog());
         let has_quorum = matches!(read, Ok(Ok(())));
         // Asking waits for silent members, and the reminder needs it only below the supported version.
@@ -167,6 +175,10 @@ impl DoctorRoutes {
         let median = probes.buckets.iter().find(|(_, count)| 2 * count >= probes.count);
         Duration::from_secs_f64(median.map_or(mean, |(bound, _)| mean.min(*bound)))
     }
+}
+
+fn conditions(status: &mut MemberStatus) -> impl Iterator<Item = &mut Condition> {
+    status.conditions.iter_mut().chain(&mut status.rare_failures)
 }
 
 /// What a member says about itself.
