@@ -140,6 +140,10 @@ impl Login {
         if verdict.is_err() {
             log.denied(client, "redis", spec.name);
         } else if is_administrative(spec) {
+            // A script that never ends holds up the whole shard.
+            if spec.name != "script|kill" {
+                log.admit_administration().map_err(Error::new)?;
+            }
             log.administered(client, format_args!("redis: {}", spec.name));
         } else if client.user.is_some() && spec.has(flag::READ) {
             spec.keys_of(args).for_each(|key| log.read(client, key, 1));
@@ -155,6 +159,12 @@ impl Login {
     /// Whether [`authorise`](Self::authorise) allows this command with any arguments, and records nothing.
     pub(crate) fn is_unobserved(&self, spec: &Spec) -> bool {
         matches!(self.grant, Grant::Everything) && self.as_logged().user.is_none() && !is_administrative(spec)
+    }
+
+    /// Fails once this member has been cut off for too long to trust its users.
+    #[inline]
+    pub(crate) fn check_contact(&self) -> Result {
+        self.accounts.check_contact().map_err(|lapsed| Error::with_code("TRYAGAIN", lapsed))
     }
 
     /// Whether [`confirm`](Self::confirm) would return at once.

@@ -143,6 +143,16 @@ impl Connection {
             if !self.session.login.is_confirmed() {
                 Box::pin(self.session.login.confirm()).await;
             }
+            if let Err(refusal) = self.session.login.check_contact() {
+                // Closing sends the client to another member. An idle one learns the reason with its next command.
+                if self.session.has_standing_request() {
+                    return Ok(());
+                }
+                if !self.input.is_empty() {
+                    self.session.refuse(None, refusal);
+                    return Ok(());
+                }
+            }
             if self.session.login.refresh()
                 && (self.session.login.is_withdrawn || self.session.has_standing_request())
             {

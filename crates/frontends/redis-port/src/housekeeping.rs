@@ -180,11 +180,12 @@ async fn follow_settings(hub: Arc<Hub>) {
 
 async fn follow_users_and_limits(hub: Arc<Hub>) {
     let users = hub.keyspaces.default_store().reader();
-    let mut auth_status = users.auth_status();
+    let look = || (users.auth_status(), hub.host.users().accounts().is_cut_off());
+    let mut seen = look();
     loop {
         sleep(INTERVAL).await;
-        let latest = users.auth_status();
-        if std::mem::replace(&mut auth_status, latest) != latest {
+        let latest = look();
+        if std::mem::replace(&mut seen, latest) != latest {
             hub.clients().iter().for_each(|client| client.send(Mail::CheckRights(None)));
         }
         if hub.pause.borrow().is_some_and(|pause| pause.until <= tokio::time::Instant::now()) {

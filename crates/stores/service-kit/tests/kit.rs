@@ -5,8 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use etcd_machine::{Command, KvError, Need};
 use http::{HeaderMap, Request, StatusCode};
+use node::Outage;
 use service_kit::testing::TestCluster;
-use service_kit::{AllowList, Outbound, OutboundError, StoreError, json, ops};
+use service_kit::{AllowList, CUT_OFF_MAX, Outbound, OutboundError, StoreError, json, ops};
+use serving::http::full_body;
 use serving::routes::{Access, Route, handler};
 
 #[sim_test::test]
@@ -90,6 +92,82 @@ async fn with_authentication_on_a_caller_needs_a_login_and_the_right() {
     assert_eq!(ann.require(&[Need::Write(b"a/1", b"")]), Ok(()));
     assert_eq!(ann.require(&[Need::Write(b"b", b"")]).unwrap_err().status, StatusCode::FORBIDDEN);
     assert_eq!([b"a/1", b"b/1"].map(|key| ann.allows(&[Need::Write(key, b"")])), [Ok(true), Ok(false)]);
+}
+
+#[sim_test::test]
+async fn a_member_out_of_service_refuses_logins_only_after_its_limit_and_only_until_it_is_back() {
+    let (cluster, default) = with_users().await;
+    let answer = || handler(&(), async |(), _, _| Ok(json::ok(&true)));
+    let paths = ["/althing/v1/eventual/carts", "/althing/v1/doctor"];
+    let routes = cluster.table(paths.map(|path| Route::any(path, Access::LocalUser, answer())).into());
+    let status = async |login: &str, method: &str, path: &str| {
+        let request = Request::builder().method(method).uri(path).header("authorization", login);
+        routes.answer(request.body(full_body("")).unwrap()).await.status().as_u16()
+    };
+    let set_outage = |outage| default.set_health(node::Health { outage, ..node::Health::default() });
+    let ([data, doctor], second) = (paths, Duration::from_secs(1));
+
+    // Neither an idle time nor outages that add up count.
+    for outage in [None, None, Some(Outage::Stalled), None, Some(Outage::Stalled)] {
+        set_outage(outage);
+        tokio::time::sleep(CUT_OFF_MAX - 2 * second).await;
+        assert_eq!(status(ANN, "PUT", data).await, 200);
+    }
+    tokio::time::sleep(4 * second).await;
+    for (login, method, path, expected) in [
+        (ANN, "GET", data, 503),
+        (ANN, "GET", doctor, 200),
+        (ROOT, "GET", data, 200),
+        (ROOT, "PUT", data, 503),
+    ] {
+        assert_eq!(status(login, method, path).await, expected, "{login} {method} {path}");
+    }
+    set_outage(None);
+    assert_eq!(status(ANN, "PUT", data).await, 200);
+}
+
+#[sim_test::test]
+async fn a_logout_ends_one_token_also_for_a_member_that_has_only_its_record() {
+    let (mut cluster, _) = with_users().await;
+    let mut tokens = Vec::new();
+    for _ in 0..2 {
+        let token = cluster.host.users().issue_token([127, 0, 0, 1].into(), "ann", "ann".to_owned());
+        tokens.push(token.await.unwrap());
+    }
+    let are_valid = |cluster: &TestCluster| {
+        let accounts = cluster.host.users().accounts();
+        Vec::from_iter(tokens.iter().map(|token| accounts.check_token(token).unwrap().is_some()))
+    };
+    let headers = |login: &str| HeaderMap::from_iter([(http::header::AUTHORIZATION, login.parse().unwrap())]);
+    assert_eq!(are_valid(&cluster), [true, true]);
+    assert_eq!(cluster.host.log_out(&headers(ANN)).await.unwrap_err().status, StatusCode::BAD_REQUEST);
+    cluster.host.log_out(&headers(&format!("Bearer {}", tokens[0]))).await.unwrap();
+    assert_eq!(are_valid(&cluster), [false, true]);
+    cluster.restart_services();
+    assert_eq!(are_valid(&cluster), [false, true]);
+}
+
+#[sim_test::test]
+async fn a_failed_login_names_only_a_user_that_exists() {
+    let (cluster, _) = with_users().await;
+    let users = cluster.host.users();
+    for name in ["althing_a-token-in-the-wrong-field", "ann"] {
+        users.log_in([127, 0, 0, 1].into(), name, "wrong".to_owned()).await.unwrap_err();
+    }
+    let named = Vec::from_iter(users.access_log().take().into_iter().map(|record| record.user));
+    assert_eq!(named, [None, Some("ann".to_owned())]);
+}
+
+const ANN: &str = "Basic YW5uOmFubg==";
+const ROOT: &str = "Basic cm9vdDpyb290";
+
+/// Also returns the replica of `default`.
+async fn with_users() -> (TestCluster, etcd_store::Handle) {
+    let cluster = TestCluster::start().await;
+    cluster.enable_authentication("ann", "a/").await;
+    let default = cluster.host.keyspace(service_kit::DEFAULT).unwrap().handle().clone();
+    cluster.host.serve_user_announcements(default.clone());
+    (cluster, default)
 }
 
 #[sim_test::test]

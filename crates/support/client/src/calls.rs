@@ -30,13 +30,20 @@ const UNLIMITED_SERVICES: [&str; 2] = ["/etcdserverpb.KV/", "/etcdserverpb.Lease
 pub struct EncodedRequest {
     path: &'static str,
     message: Bytes,
+    /// The name of metadata that is sent without a meaningful value.
+    flag: Option<&'static str>,
     times_sent: AtomicUsize,
 }
 
 impl EncodedRequest {
     /// Encodes `request`.
     pub fn of<R: Unary>(request: &R) -> EncodedRequest {
-        EncodedRequest { path: R::PATH, message: request.to_bytes(), times_sent: AtomicUsize::new(0) }
+        EncodedRequest {
+            path: R::PATH,
+            message: request.to_bytes(),
+            flag: None,
+            times_sent: AtomicUsize::new(0),
+        }
     }
 
     /// The number of attempts that got a connection, and so may have been executed.
@@ -50,7 +57,11 @@ impl EncodedRequest {
         if UNLIMITED_SERVICES.iter().any(|service| self.path.starts_with(service)) {
             grpc = grpc.max_decoding_message_size(usize::MAX);
         }
-        Ok(grpc.unary_encoded(self.path, Request::new(self.message.clone())).await?.into_inner())
+        let mut request = Request::new(self.message.clone());
+        if let Some(flag) = self.flag {
+            request.metadata_mut().insert(flag, tonic::metadata::MetadataValue::from_static("true"));
+        }
+        Ok(grpc.unary_encoded(self.path, request).await?.into_inner())
     }
 }
 
@@ -84,6 +95,19 @@ impl Client {
     pub async fn read<R: Unary>(&self, request: &R) -> Result<R::Response, Failure> {
         R::decode_response(self.read_encoded(EncodedRequest::of(request)).await?)
             .map_err(|status| refused(&status))
+    }
+
+    /// As [`Client::read`], with the gRPC metadata `flag`.
+    ///
+    /// # Errors
+    /// A refusal, or no answer from any.
+    pub async fn read_flagged<R: Unary>(
+        &self,
+        request: &R,
+        flag: &'static str,
+    ) -> Result<R::Response, Failure> {
+        let request = EncodedRequest { flag: Some(flag), ..EncodedRequest::of(request) };
+        R::decode_response(self.read_encoded(request).await?).map_err(|status| refused(&status))
     }
 
     /// As [`Client::read`], for callers that act on the kind of failure.

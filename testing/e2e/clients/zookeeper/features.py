@@ -187,7 +187,7 @@ def roles_apply_to_paths() -> None:
         "user grant-role root root",
         "user add app:password",
         "role add app",
-        "role grant-permission app readwrite /app --prefix",
+        "role grant-permission app readwrite /app --prefix --keyspace zookeeper",
         "user grant-role app app",
         "auth enable",
     ):

@@ -102,7 +102,7 @@ def a_sasl_user_has_the_roles_of_its_name() -> None:
         "user grant-role root root",
         "user add ann --no-password",
         "role add ann",
-        "role grant-permission ann read /anns",
+        "role grant-permission ann read /anns --keyspace zookeeper",
         "user grant-role ann ann",
         "auth enable",
     ):

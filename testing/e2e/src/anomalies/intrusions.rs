@@ -33,6 +33,7 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
         Ok(Connection::open(redis).and_then(|mut it| it.call("set app 1")).ok())
     })?;
     watched.enable_authentication(&["mallory", "eve", "roamer", "lister", "getter"])?;
+    watched.althing(0, "role grant-permission app readwrite app --prefix --keyspace redis")?;
     let (port, first_login) = (watched.port(0), Instant::now());
     log_in(connect_from(20, port)?, "roamer", "roamer")?;
 

@@ -13,16 +13,19 @@ use tls::testing::{Authority, Wish};
 use super::deployment::{CART, Deployment};
 use crate::redis::programs;
 
-const USERS: [&str; 8] = [
-    "user add root:secret",
-    "user grant-role root root",
-    "user add app:password",
-    "role add app",
-    "role grant-permission app readwrite app: --prefix",
-    "role grant-permission app write inbox: --prefix",
-    "user grant-role app app",
-    "auth enable",
-];
+/// The commands that add the users, and turn authentication on.
+fn users() -> [String; 8] {
+    [
+        "user add root:secret".to_owned(),
+        "user grant-role root root".to_owned(),
+        "user add app:password".to_owned(),
+        "role add app".to_owned(),
+        format!("role grant-permission app readwrite app: --prefix --keyspace {CART}"),
+        format!("role grant-permission app write inbox: --prefix --keyspace {CART}"),
+        "user grant-role app app".to_owned(),
+        "auth enable".to_owned(),
+    ]
+}
 
 pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     without_quorum(althing)?;
@@ -32,7 +35,7 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
 fn without_quorum(althing: &Althing) -> anyhow::Result<()> {
     let mut deployment = Deployment::start(althing, 3, &["--bcrypt-cost=4".to_owned()])?;
     deployment.create(CART, "--read-quorum 1 --write-quorum 1")?;
-    USERS.iter().try_for_each(|line| deployment.cluster.althing(0).run(line).map(drop))?;
+    users().iter().try_for_each(|line| deployment.cluster.althing(0).run(line).map(drop))?;
     check_rights(&deployment, "together")?;
 
     deployment.cluster.kill(&[1, 2])?;
@@ -93,7 +96,7 @@ fn over_tls(althing: &Althing) -> anyhow::Result<()> {
         )
     };
     althing_as_root(&format!("keyspace create {CART} --model eventual --write-quorum 2"))?;
-    USERS.iter().try_for_each(|line| althing_as_root(line).map(drop))?;
+    users().iter().try_for_each(|line| althing_as_root(line).map(drop))?;
 
     let [(_, ca), (_, cert), (_, key)] = &app;
     let expect = |line: &str, expected: &str| {

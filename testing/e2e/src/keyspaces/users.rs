@@ -27,6 +27,16 @@ pub fn check(cluster: &Cluster) -> anyhow::Result<()> {
     ] {
         admin.run(line)?;
     }
+    // The grant has gone to the port of `events`, and means only that keyspace.
+    let default = cluster.etcdctl("default", 1)?;
+    default.is_refused(&format!("put /app/a 1 {ALICE}"), "permission denied")?;
+    default.is_refused(&format!("role revoke-permission app /app/ --prefix {ROOT}"), "not granted")?;
+    admin.mentions(&format!("role get app {ROOT}"), "/app/")?;
+    for keyspace in ["default", "jobs"] {
+        cluster
+            .etcdctl(keyspace, 2)?
+            .run(&format!("role grant-permission app readwrite /app/ --prefix {ROOT}"))?;
+    }
     for keyspace in ["default", "events"] {
         let client = cluster.etcdctl(keyspace, 1)?;
         client.run(&format!("put /app/a 1 {ALICE}"))?;

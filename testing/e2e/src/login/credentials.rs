@@ -7,7 +7,7 @@ use cluster::tools::Althing;
 use cluster::wait::eventually;
 use cluster::{Client, Cluster, http};
 
-use super::setup::{FAST_HASHES, add_users, as_user, create_token, kazoo};
+use super::setup::{FAST_HASHES, add_users, as_user, create_token, grant_in, kazoo};
 
 pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     let cluster = Cluster::plan(althing, 1)?.with_flags(&[FAST_HASHES]);
@@ -45,6 +45,7 @@ pub(super) fn restore(althing: &Althing) -> anyhow::Result<()> {
 
 fn check(cluster: &mut Cluster) -> anyhow::Result<()> {
     let root = add_users(cluster)?;
+    grant_in(&root, &["redis", "memcached", "zookeeper"])?;
     eventually(|| cluster.redis("redis", 0)?.expect("set /a 1", "OK"))?;
     let mut early = cluster.redis("redis", 0)?;
     early.expect("auth ann first-secret", "OK")?;

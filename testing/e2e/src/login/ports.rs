@@ -10,7 +10,7 @@ use cluster::wait::eventually;
 use cluster::{Client, Cluster, free_port, http};
 use tls::testing::{Authority, Wish};
 
-use super::setup::{FAST_HASHES, add_users, as_user, kazoo};
+use super::setup::{FAST_HASHES, add_users, as_user, grant_in, kazoo};
 
 const RESTRICTED: &str = "guarded less";
 
@@ -41,6 +41,7 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     let check = || {
         let root = add_users(&cluster)?;
         root.insist("keyspace create events", "exists")?;
+        grant_in(&root, &["events", "redis"])?;
         kazoo(zookeeper, &["own:acl"], "create('/z', b'v', acl.CREATOR_ALL_ACL)")?;
         each_has_its_own_login(redis, zookeeper)?;
         at(plain).run("put /b 1")?;

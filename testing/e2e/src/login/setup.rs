@@ -7,7 +7,7 @@ use cluster::{Client, Cluster, tools};
 
 pub(super) const FAST_HASHES: &str = "--bcrypt-cost=4";
 
-/// Adds `root`, and `ann` with the password `first-secret` and the keys below `/a`. Returns root's client.
+/// Adds `root`, and `ann` with the password `first-secret` and the keys below `/a` of `default`. Returns root's client.
 pub(super) fn add_users(cluster: &Cluster) -> anyhow::Result<Client> {
     let admin = cluster.admin();
     for line in [
@@ -21,6 +21,16 @@ pub(super) fn add_users(cluster: &Cluster) -> anyhow::Result<Client> {
         admin.run(line)?;
     }
     Ok(as_user(admin, "root:root-secret"))
+}
+
+/// Gives `ann` the keys below `/a` in more keyspaces. The keyspace of a port is created a moment after the start.
+pub(super) fn grant_in(root: &Client, keyspaces: &[&str]) -> anyhow::Result<()> {
+    for keyspace in keyspaces {
+        eventually(|| {
+            root.run(&format!("role grant-permission ann readwrite /a --prefix --keyspace {keyspace}"))
+        })?;
+    }
+    Ok(())
 }
 
 pub(super) fn as_user(client: Client, login: &str) -> Client {

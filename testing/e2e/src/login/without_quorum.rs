@@ -5,7 +5,7 @@ use cluster::tools::{self, Althing};
 use cluster::wait::eventually;
 use cluster::{Client, Cluster, free_port};
 
-use super::setup::{FAST_HASHES, add_users, as_user, create_token, kazoo};
+use super::setup::{FAST_HASHES, add_users, as_user, create_token, grant_in, kazoo};
 
 pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     let cluster = Cluster::plan(althing, 3)?.with_flags(&[FAST_HASHES]).with_zones(&["a", "b", "c"]);
@@ -25,6 +25,7 @@ fn check(cluster: &mut Cluster, open_etcd: u16, open_zookeeper: u16) -> anyhow::
     for keyspace in ["cache --model redis", "events", "jobs --model zookeeper"] {
         root.insist(&format!("keyspace create {keyspace} --replicas 1 --leader-zone a"), "exists")?;
     }
+    grant_in(&root, &["cache", "events", "jobs"])?;
     let token = create_token(&root, "ci")?;
     root.run("auth enable")?;
 

@@ -17,7 +17,7 @@ const USERS: [&str; 7] = [
     "user grant-role root root",
     "user add ann:annpwd",
     "role add ann",
-    "role grant-permission ann readwrite --prefix ann/",
+    "role grant-permission ann readwrite --prefix ann/ --keyspace memcached",
     "user grant-role ann ann",
     "auth enable",
 ];

@@ -134,11 +134,15 @@ fn rights(cluster: &Cluster) -> anyhow::Result<()> {
         "user grant-role root root",
         "user add ann:hers",
         "role add own",
-        "role grant-permission own readwrite ann/ --prefix",
         "user grant-role ann own",
         "auth enable",
     ] {
         cluster.etcdctl("default", 0)?.run(line)?;
+    }
+    for keyspace in [EVENTS, SECOND] {
+        client.run(&format!(
+            "--user root:secret --keyspace {keyspace} role grant-permission own readwrite ann/ --prefix"
+        ))?;
     }
     client.run("--user ann:hers tx run --in events --put ann/k=1 --in second --put ann/k=1")?;
     for keyspace in [EVENTS, SECOND] {

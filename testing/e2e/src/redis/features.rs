@@ -221,8 +221,8 @@ fn users(cluster: &mut Cluster) -> anyhow::Result<()> {
         "user grant-role root root",
         "user add app:password",
         "role add app",
-        "role grant-permission app readwrite app: --prefix",
-        "role grant-permission app read shared: --prefix",
+        "role grant-permission app readwrite app: --prefix --keyspace redis",
+        "role grant-permission app read shared: --prefix --keyspace redis",
         "user grant-role app app",
         "user add neighbour:password",
         "role add neighbour",
@@ -281,7 +281,7 @@ fn revoked_rights(cluster: &mut Cluster) -> anyhow::Result<()> {
         Ok(())
     })?;
 
-    cluster.admin().run("--user root:secret role revoke-permission app app: --prefix")?;
+    cluster.admin().run("--user root:secret role revoke-permission app app: --prefix --keyspace redis")?;
     for (name, connection) in
         [("subscriber", &mut subscriber), ("waiter", &mut waiter), ("cache", &mut cache)]
     {

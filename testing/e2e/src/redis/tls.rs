@@ -17,7 +17,7 @@ const USERS: [&str; 7] = [
     "user grant-role root root",
     "user add app:password",
     "role add app",
-    "role grant-permission app readwrite app: --prefix",
+    "role grant-permission app readwrite app: --prefix --keyspace redis",
     "user grant-role app app",
     "auth enable",
 ];

@@ -1,6 +1,8 @@
 //! Scoped permissions: every route and command by every kind of caller, revocation, and the rights that a release stored.
 
 mod commands;
+mod disclosure;
+mod logins;
 mod released;
 mod revocation;
 mod routes;
@@ -27,6 +29,15 @@ pub fn run(althing: &Althing, options: &RightsOptions) -> anyhow::Result<()> {
     if let Some(released) = &options.released {
         return released::run(althing, &released.canonicalize()?);
     }
+    // It mostly waits for a member's logins to lapse, so it runs beside the rest.
+    std::thread::scope(|scope| {
+        let logins = scope.spawn(|| logins::run(althing));
+        let others = run_others(althing);
+        logins.join().expect("the checks of logins do not panic").and(others)
+    })
+}
+
+fn run_others(althing: &Althing) -> anyhow::Result<()> {
     let teams = Teams::start(althing)?;
     let outcomes = [
         routes::run(&teams),
@@ -34,11 +45,17 @@ pub fn run(althing: &Althing, options: &RightsOptions) -> anyhow::Result<()> {
         scopes::run(&teams),
         scopes::restore(althing, &teams),
         revocation::waits(&teams),
+        disclosure::conditions(&teams),
+        disclosure::failed_logins(&teams),
     ];
     drop(teams);
     let failures: Vec<_> = outcomes
         .into_iter()
-        .chain([scopes::private_znodes(althing), revocation::paused_member(althing)])
+        .chain([
+            scopes::private_znodes(althing),
+            revocation::paused_member(althing),
+            disclosure::blocked_audit_log(althing),
+        ])
         .filter_map(Result::err)
         .map(|error| format!("{error:#}"))
         .collect();

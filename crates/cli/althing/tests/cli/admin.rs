@@ -24,7 +24,7 @@ fn authentication_is_set_up_used_and_undone() {
     assert_eq!(root(&["user", "list"]), "ann\nroot\n");
     assert!(root(&["role", "get", "app"]).contains("readwrite  prefix /app/"));
     let ann: Value = serde_json::from_str(&root(&["user", "get", "ann", "--detail", "--json"])).unwrap();
-    let permission = json!({ "role": "app", "access": "readwrite", "key": "/app/", "range_end": "/app0" });
+    let permission = json!({ "role": "app", "access": "readwrite", "key": "/app/", "range_end": "/app0", "scope": "keyspace:default" });
     assert_eq!(ann, json!({ "user": "ann", "roles": ["app"], "permissions": [permission] }));
 
     typed(&["--user", "root:p w", "user", "passwd", "ann"], "second\n");

@@ -39,7 +39,7 @@ pub enum RoleCommand {
     },
     /// List all roles
     List,
-    /// Let a role read or write a key or a range of keys: in one --keyspace or --scope, or else everywhere
+    /// Let a role read or write a key or a range of keys: in one --keyspace or --scope, or else in the keyspace of the endpoint
     GrantPermission {
         /// The role
         name: String,

@@ -143,6 +143,7 @@ impl Session {
         // First, because it waits until this member's copy of the users may be used.
         let store = self.context.stores.open(&self.context.keyspace).await.map_err(refusal::of_open)?;
         self.login.confirm().await;
+        self.login.check_contact().inspect_err(|_| self.is_closing = true)?;
         self.login.refresh();
         self.login.authorise(self.context.users.access_log(), spec, args)?;
         match spec.group {

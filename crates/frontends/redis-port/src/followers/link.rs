@@ -106,6 +106,7 @@ async fn supervise(
             return Err(End::Gap);
         }
         session.login.refresh();
+        session.login.check_contact().map_err(|_| End::Denied)?;
         session.login.grant.check(spec, &[]).map_err(|_| End::Denied)?;
         let registration = &follower.identity.registration;
         if registration.is_some() && session.hub.fallback_record().await?.server != *registration {

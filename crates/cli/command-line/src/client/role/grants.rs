@@ -50,7 +50,7 @@ pub async fn of_role(client: &Client, role: &str) -> Result<Policy, Failure> {
         policy.built_in.push(role.to_owned());
     } else {
         let request = pb::AuthRoleGetRequest { role: role.to_owned() };
-        let found = client.read(&request).await?;
+        let found = client.read_flagged(&request, etcd_proto::UNSCOPED_METADATA).await?;
         policy.rules.extend(found.perm.into_iter().map(|message| rule(None, message)));
     }
     for grant in scoped.grants {
