@@ -1,5 +1,7 @@
 //! `--initial-root-hash-file`: a new cluster is never open, and any other cluster is left alone.
 
+mod own_backups;
+
 use std::fs;
 use std::net::TcpStream;
 

@@ -165,9 +165,43 @@ fn members_swap_addresses_and_keep_their_initial_cluster() {
                 flags[index + 1].clone_from(&pair[1]);
             }
         }
+        flags.push(format!("--moved-to={}", cluster.peer_url(other)));
         serve(althing(&Vec::from_iter(flags.iter().map(String::as_str))))
     });
     cluster.admin().run("members can-stop n1 --wait 2m").unwrap();
+}
+
+#[test]
+fn a_copy_of_a_stopped_member_starts_elsewhere_only_after_members_update() {
+    let mut cluster = plan(3).started().unwrap();
+    cluster.admin().run("members can-stop n3 --wait 2m").unwrap();
+    cluster.stop(2, Signal::TERM).unwrap();
+    let (original, copy) = (cluster.nodes[2].data_dir.display().to_string(), cluster.dir().join("copy"));
+    assert!(command("cp").arg("-a").arg(&original).arg(&copy).status().unwrap().success());
+    let (old_url, new_url) = (cluster.peer_url(2), free_url());
+    let moved =
+        |flag: String| flag.replace(&original, &copy.display().to_string()).replace(&old_url, &new_url);
+    let flags = Vec::from_iter(cluster.flags(2).into_iter().map(moved));
+    let flags = Vec::from_iter(flags.iter().map(String::as_str));
+
+    let update = format!("members update n3 --peer-urls {new_url}");
+    let left_over = format!("--moved-to={old_url}");
+    let refusal = failure_of(&[&flags[..], &[&left_over]].concat());
+    assert!(refusal.contains(&update) && refusal.contains(&format!("--moved-to={new_url}")), "{refusal}");
+
+    eventually(|| cluster.admin().run(&update)).unwrap();
+    let _moved = serve(althing(&flags));
+    eventually(|| cluster.althing(2).run("put k v")).unwrap();
+}
+
+#[test]
+fn a_sole_member_moves_unasked() {
+    let mut cluster = plan(1).started().unwrap();
+    cluster.admin().run("put k v").unwrap();
+    cluster.stop(0, Signal::TERM).unwrap();
+    cluster.nodes[0].peer_port = free_port();
+    cluster.restart(&[0]).unwrap();
+    cluster.admin().prints("get k", "v").unwrap();
 }
 
 #[test]

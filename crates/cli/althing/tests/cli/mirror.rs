@@ -179,14 +179,17 @@ fn a_mirror_of_an_archive_is_promoted_only_by_force() {
     let destination = archive.path().to_str().unwrap();
     let flags = [&format!("--backup-to={destination}"), "--backup-continuous", "--archive-interval=1s"];
     // The mirror begins a timeline of its own there, which it must not follow.
-    let (mirror, mut source) = (server(&flags), server(&flags));
-    source.client(&["put", "first", "1"]);
+    let mirror = server(&flags);
+    wait_for("its timeline", || std::fs::read_dir(destination).unwrap().next().map(drop));
+    let mut cluster = crate::process::plan(1).with_flags(&flags).begun_anew().unwrap();
+    let source = cluster.admin();
+    source.run("put first 1").unwrap();
     wait_for("the archive", || {
         run(&mirror.with_endpoint(&["mirror", "start", "--from", destination])).status.success().then_some(())
     });
-    source.client(&["put", "second", "2"]);
+    source.run("put second 2").unwrap();
     await_value(&mirror, "default", "second", "2");
-    source.stop(Signal::KILL);
+    cluster.kill(&[0]).unwrap();
 
     assert!(mirror.client_failure(&["mirror", "promote"]).contains("--force"));
     mirror.client(&["mirror", "promote", "--force"]);
