@@ -1,5 +1,5 @@
-//! Takes passwords out of the command line of the commands that log in to another system, since every user of the machine can read
-//! it with `ps`, and an import runs for hours.
+//! Takes secrets out of the command line, since every user of the machine can read it with `ps`, and a member, a lock or an import
+//! runs for hours.
 //!
 //! ```text
 //!   althing import redis://:pw@h ──exec──▶ althing import redis://:xxxxx@h     with ALTHING_ARGUMENT_2=redis://:pw@h
@@ -13,9 +13,7 @@ use std::process::Command;
 
 use secret::{HIDDEN, SecretUrl};
 
-use crate::{cli, output};
-
-const COMMANDS: [&str; 5] = ["assess", "compare", "fallback", "import", "snapshot"];
+use crate::{cli, output, serve};
 
 /// The flags whose values are logins.
 const LOGIN_FLAGS: [&str; 5] =
@@ -27,11 +25,11 @@ pub fn conceal(words: Vec<OsString>) -> Vec<OsString> {
         return typed;
     }
     let shown = masked(&words);
-    if shown == words || !has_source(&shown) {
+    if shown == words {
         return words;
     }
     // A usage error quotes an argument, so the masked line is the one that gets it.
-    cli::hints::matches(cli::command(), &shown);
+    cli::hints::matches(cli::command(), serve::command_line(shown.clone()));
     let originals = words.iter().enumerate().filter(|(index, word)| **word != shown[*index]);
     let error = match std::env::current_exe() {
         Ok(program) => Command::new(program)
@@ -42,7 +40,7 @@ pub fn conceal(words: Vec<OsString>) -> Vec<OsString> {
         Err(error) => error,
     };
     output::warning(format_args!(
-        "cannot hide the password from `ps`, so prefer ALTHING_SOURCE_USER: {error}"
+        "cannot hide a secret from `ps`, so give it in a variable or a file: {error}"
     ));
     words
 }
@@ -59,9 +57,12 @@ fn variable(index: usize) -> String {
     format!("ALTHING_ARGUMENT_{index}")
 }
 
-fn has_source(words: &[OsString]) -> bool {
-    let matches = cli::command().ignore_errors(true).try_get_matches_from(words);
-    matches.is_ok_and(|matches| matches.subcommand_name().is_some_and(|name| COMMANDS.contains(&name)))
+/// Whether it is a URL, alone or as in `--flag=URL`. Other words stay, since a masked statement or JSON might not parse.
+fn is_url(word: &str) -> bool {
+    let value =
+        word.strip_prefix("--").and_then(|flag| flag.split_once('=')).map_or(word, |(_, value)| value);
+    let is_scheme = |start: &str| start.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '+' | ':'));
+    value.split_once("://").is_some_and(|(start, _)| is_scheme(start))
 }
 
 /// Masking a masked line changes nothing, so the process starts again at most once.
@@ -73,7 +74,7 @@ fn masked(words: &[OsString]) -> Vec<OsString> {
             shown[index] = HIDDEN.into();
         } else if let Some((flag, _)) = word.split_once('=').filter(|(flag, _)| LOGIN_FLAGS.contains(flag)) {
             shown[index] = format!("{flag}={HIDDEN}").into();
-        } else if word.rsplit_once('@').is_some_and(|(login, _)| login.contains(':')) {
+        } else if is_url(&word) {
             shown[index] = SecretUrl::new(word).to_string().into();
         }
     }
@@ -91,6 +92,11 @@ mod tests {
                 "althing import --follow redis://ann:swordfish@h:1",
                 "althing import --follow redis://ann:xxxxx@h:1",
             ),
+            ("althing lock job --user root:swordfish", "althing lock job --user xxxxx"),
+            (
+                "althing serve --trace-export=http://h/?key=swordfish",
+                "althing serve --trace-export=http://h/?key=xxxxx",
+            ),
             ("althing assess consul://swordfish@h", "althing assess consul://xxxxx@h"),
             ("althing assess redis://:sword/fish@h", "althing assess redis://:xxxxx@h"),
             ("althing import h:1 --source-user root:swordfish", "althing import h:1 --source-user xxxxx"),
@@ -100,7 +106,6 @@ mod tests {
             let (typed, shown) = (words(typed), words(shown));
             assert_eq!(masked(&typed), shown);
             assert_eq!(masked(&shown), shown);
-            assert!(has_source(&shown), "{shown:?}");
             let lookup =
                 |name: &str| Some(typed[(0..typed.len()).find(|index| variable(*index) == name)?].clone());
             assert_eq!(restored(&shown, &lookup), Some(typed.clone()));
@@ -112,7 +117,11 @@ mod tests {
         let plain = words("althing import --keyspace jobs dump@2.rdb redis://h:1");
         assert_eq!(masked(&plain), plain);
         assert_eq!(restored(&plain, &|_| Some("stray".into())), None);
-        assert!(!has_source(&words("althing put import redis://:xxxxx@h")));
+        for line in
+            [r#"althing tx run --call pay:{"to":"a@b"}"#, "althing serve --listen=redis=tls://h:1?auth=none"]
+        {
+            assert_eq!(masked(&words(line)), words(line));
+        }
     }
 
     fn words(line: &str) -> Vec<OsString> {

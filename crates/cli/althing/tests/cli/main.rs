@@ -25,6 +25,7 @@ mod reference;
 mod resharding;
 mod routes;
 mod sagas;
+mod secrets;
 mod serve;
 mod services;
 mod settings;

@@ -95,7 +95,7 @@ fn openapi(server: &Server) -> Value {
 }
 
 /// The path and the method (or `any`, or `fallback`) of every route on the client port, and whether its rule is public.
-fn list_routes(server: &Server) -> BTreeMap<(String, String), bool> {
+pub fn list_routes(server: &Server) -> BTreeMap<(String, String), bool> {
     let (document, mut routes) = (openapi(server), BTreeMap::new());
     for (path, operations) in document["paths"].as_object().unwrap() {
         for (method, operation) in operations.as_object().unwrap() {
