@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use registry_catalog::{Node, NodeKind};
-use service_kit::{ApiError, Host, Outbound, Store, StoreError, ops};
+use service_kit::{ApiError, Host, Outbound, Store, StoreError, fork, ops};
 use serving::Shutdown;
 use tokio::time::Instant;
 
@@ -106,7 +106,11 @@ async fn run_member(registry: Arc<Registry>, host: Host) {
                 let lead = |_epoch| async {
                     tokio::join!(monitor::run(&registry), sync_members(&registry));
                 };
+                // A forced promotion changes no row of the registry. Loading them again wakes the queries of the lost history.
+                let mut forks =
+                    store.watch(fork::KEY, registry.loaded().map_or(0, |state| state.revision()) + 1);
                 tokio::select! {
+                    forked = forks.next() => tracing::info!(error = ?forked.err(), "reloading the registry: history may have forked"),
                     error = follow_store(&registry, &store) => tracing::info!(%error, "reloading the registry"),
                     () = store.while_leading(lead) => {}
                 }
