@@ -165,7 +165,7 @@ const ROOT: &str = "Basic cm9vdDpyb290";
 async fn with_users() -> (TestCluster, etcd_store::Handle) {
     let cluster = TestCluster::start().await;
     cluster.enable_authentication("ann", "a/").await;
-    let default = cluster.host.keyspace(service_kit::DEFAULT).unwrap().handle().clone();
+    let default = cluster.host.keyspace(service_kit::DEFAULT).expect("every cluster has it").handle().clone();
     cluster.host.serve_user_announcements(default.clone());
     (cluster, default)
 }
