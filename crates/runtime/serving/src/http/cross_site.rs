@@ -21,6 +21,8 @@ use crate::connection::Peer;
 const OWN_PAGE_HEADER: &str = "althing-same-origin";
 /// The dashboard's files. They hold no data, and the page shows why its requests are refused.
 const OWN_PAGE_PATH: &str = "/ui";
+/// They hold no data, and monitors call them with a browser's headers.
+const PROBE_PATHS: [&str; 4] = ["/health", "/readyz", "/livez", "/version"];
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
 sim_hooks::process_local! {
@@ -51,7 +53,7 @@ impl SiteGuard<'_> {
             };
         }
         let is_from_page = is_from_browser(request) || request.headers().contains_key(header::ORIGIN);
-        if is_from_page && self.may_be_rebound(request) && !is_own_page(request) {
+        if is_from_page && self.may_be_rebound(request) && !holds_no_data(request) {
             return Err(rebound_rejection(request));
         }
         Ok(())
@@ -70,7 +72,7 @@ impl SiteGuard<'_> {
         let is_call = request.method() == Method::POST || request.headers().contains_key(header::UPGRADE);
         let is_guarded = !self.origins.names("*");
         if !self.is_foreign(request) {
-            let is_refused = is_guarded && self.may_be_rebound(request);
+            let is_refused = is_guarded && self.may_be_rebound(request) && !holds_no_data(request);
             return if is_refused { Err(rebound_rejection(request)) } else { Ok(()) };
         }
         if is_guarded && is_call {
@@ -139,9 +141,11 @@ fn is_followed_link<B>(request: &Request<B>) -> bool {
     request.method() == Method::GET && text(request, "sec-fetch-dest") == Some("document")
 }
 
-fn is_own_page<B>(request: &Request<B>) -> bool {
-    let rest = request.uri().path().strip_prefix(OWN_PAGE_PATH);
-    request.method().is_safe() && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+fn holds_no_data<B>(request: &Request<B>) -> bool {
+    let path = request.uri().path();
+    let is_below =
+        |base: &str| path.strip_prefix(base).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+    request.method().is_safe() && (is_below(OWN_PAGE_PATH) || PROBE_PATHS.into_iter().any(is_below))
 }
 
 /// The origin of the page that has sent a request in plain text. A page that reads from its own origin does not name it.
@@ -157,7 +161,8 @@ fn is_from_browser<B>(request: &Request<B>) -> bool {
         return true;
     }
     let agent = text(request, header::USER_AGENT.as_str()).unwrap_or_default();
-    if agent.starts_with("Mozilla/") && !agent.contains("PowerShell/") {
+    // Monitors and crawlers call themselves "compatible".
+    if agent.starts_with("Mozilla/") && !agent.contains("PowerShell/") && !agent.contains("(compatible;") {
         return true;
     }
     // In Firefox a page can change `User-Agent`, but no page can remove `Accept-Language`. Node.js and Deno send that header too. They
@@ -261,13 +266,14 @@ mod tests {
         let node = [("user-agent", "node"), language, gzip, ("sec-fetch-mode", "cors")];
         let deno = [("user-agent", "Deno/2.1"), language, ("accept-encoding", "gzip,br")];
         let powershell = [("user-agent", "Mozilla/5.0 (Windows NT 10.0) PowerShell/7.4")];
-        for program in [&[("user-agent", "curl/8")][..], &node, &deno, &powershell] {
+        let monitor = [("user-agent", "Mozilla/5.0+(compatible; UptimeRobot/2.0)")];
+        for program in [&[("user-agent", "curl/8")][..], &node, &deno, &powershell, &monitor] {
             assert!(guard.check(&read(program)).is_ok() && guard.check_etcd(&mut read(program)).is_ok());
         }
     }
 
     #[test]
-    fn a_browser_reads_by_a_name_that_is_ours_and_always_gets_the_dashboards_files() {
+    fn a_browser_reads_by_a_name_that_is_ours_and_always_gets_probes_and_the_dashboards_files() {
         let unset = AllowList::default();
         let guard = SiteGuard { origins: &unset, hosts: &unset, has_authentication: false };
         let mut read = request("GET", &[("host", "n1.test:2379"), BROWSER]);
@@ -275,7 +281,8 @@ mod tests {
             (AllowList::parse("http://n1.test:2379"), AllowList::default().naming(["n1.test"]));
         assert!(SiteGuard { origins: &origins, ..guard }.check(&read).is_ok());
         assert!(SiteGuard { hosts: &hosts, ..guard }.check(&read).is_ok());
-        for (path, is_served) in [("/ui", true), ("/ui/app.js", true), ("/uix", false), ("/v1/kv/ui", false)]
+        for (path, is_served) in
+            [("/ui", true), ("/ui/app.js", true), ("/health", true), ("/uix", false), ("/v1/kv/ui", false)]
         {
             *read.uri_mut() = path.parse().unwrap();
             assert_eq!(guard.check(&read).is_ok(), is_served, "{path}");
