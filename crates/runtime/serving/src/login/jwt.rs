@@ -60,6 +60,8 @@ struct Claims {
     username: String,
     revision: u64,
     exp: u64,
+    /// Tells two logins of the same second apart, so that a logout ends only one.
+    jti: String,
 }
 
 /// The claims of a token that is presented. Other issuers write more of them, and times with fractions of a second.
@@ -101,7 +103,8 @@ impl Jwt {
     /// A new token, or `None` without the private key.
     pub(super) fn issue(&self, bearer: &Bearer) -> Option<String> {
         let exp = get_current_timestamp().saturating_add(self.ttl.as_secs());
-        let claims = Claims { username: bearer.name.to_string(), revision: bearer.revision, exp };
+        let jti = format!("{:016x}", rand::random::<u64>());
+        let claims = Claims { username: bearer.name.to_string(), revision: bearer.revision, exp, jti };
         let token = match &self.keys {
             Keys::Es512(keys) => keys.sign(&claims)?,
             Keys::Other { method, private, .. } => encode(&Header::new(*method), &claims, private.as_ref()?),
@@ -228,11 +231,17 @@ mod tests {
         let (bearer, left) = jwt.verify(&token).unwrap();
         assert_eq!(bearer, ann());
         assert!(left <= MINUTE && left > MINUTE / 2);
+        assert_ne!(jwt.issue(&ann()).unwrap(), token, "each login has its own token");
     }
 
     #[test]
     fn a_token_whose_time_is_up_is_nobodys() {
-        let claims = Claims { username: "ann".into(), revision: 7, exp: get_current_timestamp() - 1 };
+        let claims = Claims {
+            username: "ann".into(),
+            revision: 7,
+            exp: get_current_timestamp() - 1,
+            jti: String::new(),
+        };
         let secret = EncodingKey::from_secret(b"secret").unwrap();
         let past = encode(&Header::new(Algorithm::HS512), &claims, &secret).unwrap();
         assert_eq!(hmac("HS512", b"secret", MINUTE).verify(&past), None);
