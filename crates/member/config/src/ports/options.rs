@@ -46,13 +46,16 @@ impl PortOptions {
         self.cert_file.is_some()
     }
 
-    /// The port's own TLS, if it has that. It takes only versions and cipher suites from `client`.
+    /// The port's own TLS, if it has that. It takes only versions, cipher suites and revocations from `client`.
     pub(super) fn tls(&self, client: &tls::Options) -> Option<tls::Options> {
+        // A certificate that the client port's CA has revoked must not pass at another port that trusts the same CA.
+        let shares_ca = self.trusted_ca_file.is_some() && self.trusted_ca_file == client.trusted_ca_file;
+        let inherited_crl = if shares_ca { client.crl_file.clone() } else { None };
         self.has_certificate().then(|| tls::Options {
             cert_file: self.cert_file.clone(),
             key_file: self.key_file.clone(),
             trusted_ca_file: self.trusted_ca_file.clone(),
-            crl_file: self.client_crl_file.clone(),
+            crl_file: self.client_crl_file.clone().or(inherited_crl),
             requires_certificate: self.trusted_ca_file.is_some(),
             cipher_suites: client.cipher_suites.clone(),
             min_version: client.min_version,
@@ -154,6 +157,22 @@ mod tests {
                 expected,
                 "{text}"
             );
+        }
+    }
+
+    #[test]
+    fn a_port_that_trusts_the_client_ports_ca_has_its_revocations() {
+        let client = tls::Options {
+            trusted_ca_file: Some("ca".into()),
+            crl_file: Some("list".into()),
+            ..Default::default()
+        };
+        for (own, expected) in
+            [("ca", Some("list")), ("ca&client-crl-file=own", Some("own")), ("other", None)]
+        {
+            let text = format!("cert-file=c&key-file=k&trusted-ca-file={own}");
+            let tls = PortOptions::parse(&text, "events", true).unwrap().tls(&client).unwrap();
+            assert_eq!(tls.crl_file, expected.map(PathBuf::from), "{own}");
         }
     }
 
