@@ -6,7 +6,7 @@ use std::time::Duration;
 use etcd_machine::Revision;
 use http::Uri;
 use registry_catalog::{Instance, Node, NodeKind, Stored};
-use service_kit::{ApiError, Host, MemberInfo, Store};
+use service_kit::{ApiError, Host, MemberInfo, Store, fork};
 
 use crate::feed::{self, MemberClient};
 use crate::state::catalog::MEMBERS_SERVICE;
@@ -14,6 +14,10 @@ use crate::state::{CATALOG_VERSION, KV_VERSION, SESSIONS, Session, WriteSet};
 
 /// The node that all members share, so that a client may register at one member and send heartbeats to another.
 pub(crate) const CLUSTER_NODE: &str = "althing";
+
+/// The rows whose last change a member's copy must have reached. Restored rows keep their old revisions, so a copy from before a restore
+/// can be ahead of the first two. It is behind the fork until it has been loaded again.
+const MEMBER_VERSIONS: [&str; 3] = [CATALOG_VERSION, KV_VERSION, fork::KEY];
 
 pub(crate) enum Backend {
     Member(Host),
@@ -32,7 +36,7 @@ impl Backend {
     /// The revision of the last acknowledged change of the rows that this process follows.
     pub async fn version(&self) -> Result<Revision, ApiError> {
         match self {
-            Backend::Member(host) => version(&host.system()?, &[CATALOG_VERSION, KV_VERSION]).await,
+            Backend::Member(host) => version(&host.system()?, &MEMBER_VERSIONS).await,
             Backend::Agent { client, .. } => feed::version(&**client).await,
         }
     }
@@ -40,7 +44,7 @@ impl Backend {
     /// The same after a commit has failed. A member has applied that entry, so it needs no barrier.
     pub async fn version_after_conflict(&self) -> Result<Revision, ApiError> {
         match self {
-            Backend::Member(host) => applied_version(&host.system()?, &[CATALOG_VERSION, KV_VERSION]),
+            Backend::Member(host) => applied_version(&host.system()?, &MEMBER_VERSIONS),
             Backend::Agent { .. } => self.version().await,
         }
     }

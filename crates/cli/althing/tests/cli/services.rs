@@ -30,3 +30,20 @@ fn an_instance_that_has_its_services_name_as_its_id_is_not_doubled() {
     assert!(server.client(&["service", "register", "web", "--port=80"]).contains("registered web on"));
     assert!(server.client(&["service", "register", "web", "--port=81"]).contains("web-127.0.0.1-81"));
 }
+
+/// The restored rows have lower revisions than the copy that the new cluster has loaded.
+#[test]
+fn the_first_read_after_a_restore_has_the_restored_instances() {
+    let dir = tempfile::tempdir().unwrap();
+    let backup = dir.path().join("backup").display().to_string();
+    let old = Server::start();
+    old.client(&["service", "register", "orders", "--port=80"]);
+    old.client(&["snapshot", "save", &backup]);
+    drop(old);
+    let new = Server::start();
+    assert!(!new.client(&["service", "list"]).contains("orders"));
+
+    new.client(&["snapshot", "restore", &backup]);
+
+    assert!(new.client(&["service", "list"]).contains("orders"));
+}
