@@ -143,7 +143,7 @@ impl Survey {
             Preference::Unique | Preference::Latest => None,
         };
         let has_own = own
-            .is_some_and(|own| holdings.iter().any(|it| it.name == own.timeline && !it.is_empty_successor));
+            .is_some_and(|own| holdings.iter().any(|it| it.name == own.timeline && !it.was_empty_successor));
         let is_replaced = |name: &str| {
             let origins = holdings.iter().filter_map(|holding| holding.index()?.origin.as_ref());
             origins

@@ -187,6 +187,7 @@ impl Recorder {
         );
         let first = Place { group, lineage: stream.lineage, slot: stream.slot + 1 };
         stream.slot += records.len() as u64;
+        stream.has_uncounted_entries = true;
         stream.entry_bytes += records.iter().map(|record| record.len() as u64).sum::<u64>();
         stream.fingerprint = Some(fingerprint);
         self.draft.append(first, records);
@@ -212,6 +213,7 @@ impl Recorder {
         let stream = self.index.streams.entry(group).or_default();
         if stream.broken.take().is_some() {
             stream.slot = slot;
+            stream.has_uncounted_entries = true;
             stream.fingerprint = None;
         }
         stream.entry_bytes = 0;

@@ -32,6 +32,8 @@ pub struct Holding {
     pub cluster: String,
     /// Whether it has no parent and holds nothing, and an earlier cluster in the destination holds something.
     pub is_empty_successor: bool,
+    /// The same as of its last count. Later entries may have written keys, so this alone is no reason to pass it over.
+    pub was_empty_successor: bool,
     /// When the first holding of its cluster was begun.
     cluster_begun_ms: i64,
     /// Of a backup that names its runs.
@@ -100,11 +102,13 @@ impl Holdings {
                 clusters.len() - 1
             });
             let has_parent = holding.origin().is_some_and(|origin| origin.parent.is_some());
-            holding.is_empty_successor =
+            holding.was_empty_successor =
                 holding.is_empty() && !has_parent && clusters[..own].iter().any(|it| it.has_data);
+            let is_uncounted = holding.index().is_some_and(Index::has_uncounted_entries);
+            holding.is_empty_successor = holding.was_empty_successor && !is_uncounted;
             let cluster = &mut clusters[own];
             cluster.disks.extend(holding.disks().iter().cloned());
-            cluster.has_data |= !holding.is_empty();
+            cluster.has_data |= !holding.is_empty() || is_uncounted;
             holding.cluster.clone_from(&cluster.label);
             holding.cluster_begun_ms = cluster.begun_ms;
         }
@@ -161,6 +165,7 @@ impl Holding {
             is_drill: false,
             cluster: String::new(),
             is_empty_successor: false,
+            was_empty_successor: false,
             cluster_begun_ms: begun_ms,
             lifetime: None,
         }
@@ -221,7 +226,7 @@ impl Holding {
 
     /// Whether it could be the timeline of a new cluster. A cluster in use has such a timeline too, until its first bases are stored.
     pub(super) fn awaits_restore(&self) -> bool {
-        (self.is_empty_successor || self.start_ms().is_none())
+        (self.was_empty_successor || self.start_ms().is_none())
             && self.origin().is_none_or(|it| it.parent.is_none())
     }
 

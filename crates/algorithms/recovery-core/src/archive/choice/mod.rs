@@ -110,7 +110,12 @@ impl Holdings {
                 Err(ChoiceError::Nothing) => Err(ChoiceError::NotOwn(vec![any()?.holding])),
                 chosen => chosen,
             },
-            (_, [only]) if is_new && only.holding.awaits_restore() => any(),
+            (_, [only]) if is_new && only.holding.awaits_restore() => {
+                // The cluster itself has said that it is empty, so its uncounted entries hold no keys.
+                let is_in_doubt = only.holding.was_empty_successor && !only.holding.is_empty_successor;
+                let others = self.all().iter().filter(|it| !(is_in_doubt && std::ptr::eq(*it, only.holding)));
+                self.choose_among(others.collect(), when, false)
+            }
             (Some(own), line) => self.choose_own(when, own, line, &allowed),
         }?;
         let is_own = choice.holding.is_among(&allowed)
@@ -304,7 +309,7 @@ fn current<'a>(holdings: &[&'a Holding]) -> Vec<&'a Holding> {
 /// Checks `NoEmptySuccessor` against the holdings that `chosen` supersedes.
 fn check_size<'a>(chosen: &'a Holding, earlier: &[&'a Holding]) -> Chosen<'a> {
     let is_predecessor =
-        |it: &&&Holding| it.cluster != chosen.cluster && it.start_ms().is_some() && !it.is_empty_successor;
+        |it: &&&Holding| it.cluster != chosen.cluster && it.start_ms().is_some() && !it.was_empty_successor;
     match earlier.iter().rfind(is_predecessor) {
         Some(predecessor)
             if chosen

@@ -243,6 +243,25 @@ fn a_new_cluster_with_the_flags_of_a_lost_one_restores_from_its_predecessor() {
 }
 
 #[test]
+fn a_timeline_with_uncounted_entries_is_not_passed_over() {
+    let uncounted = |name: &str, start: i64| {
+        let stream = Stream { has_uncounted_entries: true, ..Stream::default() };
+        holding(name, Index { streams: [(0, stream)].into(), ..index(name, start, start + 10, 0) })
+    };
+    let first = old("a", 0, 50, 1);
+    for (later, preference, expected) in [
+        (vec![uncounted("b", 60)], Preference::Unique, "shrunk: b"),
+        (vec![uncounted("b", 60), uncounted("c", 80)], empty("c"), "shrunk: b"),
+        (vec![uncounted("b", 60), uncounted("c", 80)], Preference::Unique, "shrunk: c"),
+        (vec![uncounted("b", 60)], empty("b"), "a"),
+        (vec![old("b", 60, 70, 0)], Preference::Unique, "a"),
+    ] {
+        let all = [vec![first.clone()], later].concat();
+        assert_eq!(choose(&all, &When::Newest, &preference), expected);
+    }
+}
+
+#[test]
 fn a_timeline_without_a_moment_gives_way_to_another_only_if_its_cluster_is_empty() {
     let both = [new("staging", 0, 50, None, &[]), without_moment("prod", Cause::New)];
     for when in [When::Newest, at(30)] {

@@ -127,6 +127,9 @@ pub struct Stream {
     pub entry_bytes: u64,
     /// As last counted.
     pub keys: u64,
+    /// Whether it has entries that came after that count. An index of release 0.8.0 or an earlier one does not say.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_uncounted_entries: bool,
     /// The size of its data, as last measured.
     pub size_bytes: u64,
     /// As last measured, if its model has one.
@@ -297,7 +300,12 @@ impl Index {
         self.live_streams().map(|(_, stream)| stream.keys).sum()
     }
 
-    /// Whether the cluster is known to hold nothing. One that has lost its keys in the window is not empty: they can be restored.
+    /// Whether a group may have keys that [`Index::keys`] lacks.
+    pub fn has_uncounted_entries(&self) -> bool {
+        self.live_streams().any(|(_, stream)| stream.has_uncounted_entries)
+    }
+
+    /// Whether the cluster held nothing when counted. One that has lost its keys in the window is not empty: they can be restored.
     pub fn is_empty(&self) -> bool {
         self.keys() == 0
             && self.events.iter().all(|located| located.event.keys == 0)

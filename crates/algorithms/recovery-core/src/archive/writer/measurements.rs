@@ -109,15 +109,16 @@ impl Writer {
     }
 
     pub(super) fn record_measurements(&mut self) {
-        for (asked, Measured { group, value, .. }) in
+        for (asked, Measured { group, slot, value }) in
             self.measurements.counts.take_ready(&self.recorder.index.streams)
         {
             let last = self.measurements.counted.insert(group, asked);
             let Some(stream) = self.recorder.index.streams.get_mut(&group) else { continue };
+            stream.has_uncounted_entries = slot < stream.slot;
             stream.size_bytes = value.size_bytes;
             stream.revision =
                 value.revision.map(|value| Revision { value, slot: asked.slot, time_ms: asked.time_ms });
-            // Until this is stored, a restore takes the cluster for an empty one.
+            // Until this is stored, a restore cannot tell the cluster from an empty one.
             self.recorder.is_urgent |= stream.keys == 0 && value.keys > 0 && last.is_none();
             self.recorder.set_keys(group, value.keys, last.map(|last| (last.slot, last.time_ms)));
         }

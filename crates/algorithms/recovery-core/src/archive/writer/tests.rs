@@ -294,6 +294,22 @@ fn segments_take_the_place_of_an_index_file_that_cannot_be_overwritten() {
 }
 
 #[test]
+fn entries_are_uncounted_until_a_count_includes_them() {
+    for (counted_slot, expected) in [(0, true), (1, false)] {
+        let mut script = Script::started();
+        assert!(!script.writer.recorder.index.has_uncounted_entries());
+        script.cut(100, 1);
+        script.entries(1, 10);
+        assert!(script.writer.recorder.index.has_uncounted_entries());
+        script.writer.ask_for_counts();
+        let value = Count { keys: 0, size_bytes: 0, revision: None };
+        script.writer.measurements.counts.receive(vec![Measured { group: 0, slot: counted_slot, value }]);
+        script.writer.record_measurements();
+        assert_eq!(script.writer.recorder.index.has_uncounted_entries(), expected);
+    }
+}
+
+#[test]
 fn a_keyspace_is_drained_by_the_first_cut_after_the_request() {
     let mut script = Script::started();
     script.writer.drain(Time(200_000_000), "default".into());
