@@ -3,7 +3,7 @@
 use cluster::process::Logged;
 use rustix::process::Signal;
 
-use crate::process::{Server, althing, run, spawn, text};
+use crate::process::{Server, althing, command, run, spawn, text};
 
 const ROOT: &str = "--user=root:ours";
 
@@ -27,6 +27,50 @@ fn a_cut_over_fences_the_source_and_a_trial_does_not() {
     assert!(target.client(&["get", "b"]).contains('2'));
     source.client(&["alarm", "disarm"]);
     source.client(&["put", "back", "4"]);
+}
+
+#[test]
+fn a_cut_over_fails_if_the_source_was_restored_and_has_reached_its_old_revision() {
+    let (mut source, target) = (Server::start(), Server::start());
+    let data =
+        source.arguments().into_iter().find_map(|it| it.strip_prefix("--data-dir=")).unwrap().to_owned();
+    let older = format!("{data}.older");
+    source.client(&["put", "x", "old"]);
+    source.stop(Signal::TERM);
+    assert!(command("cp").args(["-a", &data, &older]).status().unwrap().success());
+    source.restart();
+    source.client(&["put", "x", "lost"]);
+    let mut import = follow(&target, &[&source.endpoint]);
+
+    // Suspended, it cannot see the lower revision.
+    import.signal(Signal::STOP).unwrap();
+    source.stop(Signal::KILL);
+    std::fs::remove_dir_all(&data).unwrap();
+    std::fs::rename(&older, &data).unwrap();
+    source.restart();
+    source.client(&["put", "x", "new"]);
+    import.signal(Signal::CONT).unwrap();
+    import.signal(Signal::INT).unwrap();
+    assert!(!import.wait().unwrap().success(), "{}", import.said());
+    assert!(import.said().contains("the key x differs"), "{}", import.said());
+    source.client(&["put", "unfenced", "1"]);
+}
+
+#[test]
+fn a_cut_over_succeeds_after_a_restart_and_a_compaction_of_the_source() {
+    let (mut source, target) = (Server::start(), Server::start());
+    source.client(&["put", "gone", "1"]);
+    let mut import = follow(&target, &[&source.endpoint]);
+
+    import.signal(Signal::STOP).unwrap();
+    source.kill_and_restart();
+    for line in ["del gone", "put x old", "put x new", "compaction 5"] {
+        source.client(&Vec::from_iter(line.split(' ')));
+    }
+    import.signal(Signal::CONT).unwrap();
+    import.signal(Signal::INT).unwrap();
+    assert!(import.wait().unwrap().success(), "{}", import.said());
+    assert!(target.client(&["get", "x"]).contains("new"));
 }
 
 #[test]

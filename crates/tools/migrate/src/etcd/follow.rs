@@ -1,7 +1,7 @@
 //! `althing import --follow`: a snapshot, then every change, until clients have stopped writing to the source.
 //!
 //! ```text
-//!   record a watch ──▶ copy a snapshot ──▶ apply what was recorded ──Ctrl-C──▶ drain ──▶ users and leases ──▶ fence ──▶ check
+//!   record a watch ──▶ copy a snapshot ──▶ apply what was recorded ──Ctrl-C──▶ drain ──▶ compare ──▶ users and leases ──▶ fence ──▶ check
 //!          ▲───────── the source compacted what comes next ───┘
 //! ```
 //!
@@ -18,6 +18,7 @@ use etcd_proto::leasepb::Lease;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::batch::Batches;
+use super::compare::confirm_copy;
 use super::copy::copy;
 use super::lag::LagDisplay;
 use super::snapshot::{EMPTY_REVISION, Snapshot};
@@ -224,7 +225,7 @@ impl<'t> Follower<'t> {
         Ok(self.feed.auth)
     }
 
-    /// Drains until the writers have stopped, and returns the source's leases.
+    /// Drains until the writers have stopped, compares the copy with the source, and returns the source's leases.
     ///
     /// The leases are listed between two drains. If no key was put between these, every key in the target has its lease in the
     /// list: a lease that is missing there has expired, and the second drain has deleted its keys.
@@ -249,24 +250,9 @@ impl<'t> Follower<'t> {
                     }
                 }
                 None if last_write_at.is_some_and(|at| at.elapsed() < QUIET_TIMEOUT) => {}
-                None => return self.compare_counts().await.map(|()| leases),
-            }
-        }
-    }
-
-    /// Catches a source whose watch has dropped part of a revision, and a foreign write to the target.
-    async fn compare_counts(&self) -> Result<(), Failure> {
-        let revision = self.target.revision();
-        match (self.source.count(revision).await?, self.target.count().await?) {
-            (Some(expected), found) if expected != found => Err(Failure::new(format_args!(
-                "at revision {revision} the source has {expected} keys, but the target has {found}"
-            ))),
-            (Some(_), _) => Ok(()),
-            (None, _) => {
-                self.display.note(&format!(
-                    "the number of keys was not checked: the source has compacted revision {revision}"
-                ));
-                Ok(())
+                None if confirm_copy(&self.source, self.target).await? => return Ok(leases),
+                // The source has compacted the target's revision. The next round compares at a later one.
+                None => {}
             }
         }
     }

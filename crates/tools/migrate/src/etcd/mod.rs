@@ -10,6 +10,7 @@
 
 mod batch;
 mod claims;
+mod compare;
 mod copy;
 mod download;
 mod fence;

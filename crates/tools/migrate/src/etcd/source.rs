@@ -124,12 +124,15 @@ impl Source {
 
     /// The number of keys at a revision; `None` if it is compacted.
     pub(super) async fn count(&self, revision: i64) -> Result<Option<i64>, Failure> {
-        self.count_unless_compacted(count_all(revision)).await
+        Ok(self.read_unless_compacted(count_all(revision)).await?.map(|found| found.count))
     }
 
-    async fn count_unless_compacted(&self, request: pb::RangeRequest) -> Result<Option<i64>, Failure> {
+    pub(super) async fn read_unless_compacted(
+        &self,
+        request: pb::RangeRequest,
+    ) -> Result<Option<pb::RangeResponse>, Failure> {
         match self.remote.range(request).await {
-            Ok(found) => Ok(Some(found.count)),
+            Ok(found) => Ok(Some(found)),
             Err(status) if is_compacted(&status) => Ok(None),
             Err(status) => Err(failure(status)),
         }
@@ -139,7 +142,7 @@ impl Source {
     pub(super) async fn compacted(&self, mut low: i64, mut high: i64) -> Result<i64, Failure> {
         let mut tried = low;
         while low < high {
-            match self.count_unless_compacted(probe(tried)).await? {
+            match self.read_unless_compacted(probe(tried)).await? {
                 Some(_) => high = tried,
                 None => low = tried + 1,
             }

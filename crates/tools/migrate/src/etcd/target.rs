@@ -156,11 +156,6 @@ impl Target {
         Ok(self.read(pb::RangeRequest { key, ..Default::default() }).await?.kvs.pop())
     }
 
-    /// The number of keys.
-    pub(super) async fn count(&self) -> Result<i64, Failure> {
-        Ok(self.read(count_all(0)).await?.count)
-    }
-
     /// The keys that `is_wanted` accepts.
     pub(super) async fn keys(&self, is_wanted: impl Fn(&Bytes) -> bool) -> Result<Vec<Bytes>, Failure> {
         let mut request =
@@ -211,7 +206,7 @@ impl Target {
         concurrently(grants).await.map(drop)
     }
 
-    async fn read(&self, request: pb::RangeRequest) -> Result<pb::RangeResponse, Failure> {
+    pub(super) async fn read(&self, request: pb::RangeRequest) -> Result<pb::RangeResponse, Failure> {
         self.remote.range(request).await.map_err(|status| refused(&status))
     }
 }

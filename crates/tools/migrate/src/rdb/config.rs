@@ -72,7 +72,10 @@ impl RedisConfig {
     /// The file has a password, and the cluster's authentication is off; or no answer.
     pub fn check_cluster<'a>(&'a self, client: &'a Client) -> LocalBoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
-            if self.is_protected() { check_cluster_is_protected(client).await } else { Ok(()) }
+            if !self.is_protected() {
+                return Ok(());
+            }
+            check_cluster_is_protected(client, &self.users, "remove that user's line from the file").await
         })
     }
 

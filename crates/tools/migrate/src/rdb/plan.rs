@@ -89,7 +89,7 @@ impl RedisPlan {
     pub fn apply<'a>(&'a self, client: &'a Client) -> LocalBoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
             if self.requires_login {
-                check_cluster_is_protected(client).await?;
+                check_cluster_is_protected(client, &self.users, "add --skip-plan").await?;
             }
             self.lines().iter().for_each(|line| eprintln!("plan: {}", escape::controls(line)));
             if Target::find(client).await?.is_none() {
@@ -208,16 +208,41 @@ impl Keyspace {
     }
 }
 
-/// Refuses to take over a Redis' password while the client port cannot tell an administrator from a stranger. That port would then
+/// Refuses to take over a Redis' password or restrictions while the client port cannot tell an administrator from a stranger. That port would then
 /// refuse the keyspace to everybody, also to this command and to backups, and could not keep anybody from changing its users.
-pub(super) async fn check_cluster_is_protected(client: &Client) -> Result<(), Failure> {
+///
+/// `how_to_drop` says how the command does without the rules of a user `default` that has no password.
+pub(super) async fn check_cluster_is_protected(
+    client: &Client,
+    users: &BTreeMap<String, RedisUser>,
+    how_to_drop: &str,
+) -> Result<(), Failure> {
     if client.certificate_expires_at().is_some()
         || admin_of(client).read(&pb::AuthStatusRequest {}).await?.enabled
     {
         return Ok(());
     }
-    Err(Failure::new("that Redis demands a password, but this cluster's authentication is off; nothing was changed")
-        .next("run `althing user add root`, `althing user grant-role root root` and `althing auth enable`, and repeat this with --user root"))
+    Err(needs_authentication(users.get(RedisUser::DEFAULT), how_to_drop))
+}
+
+/// `default` is `None` if that user's rules could not be read.
+fn needs_authentication(default: Option<&RedisUser>, how_to_drop: &str) -> Failure {
+    let enable = "run `althing user add root`, `althing user grant-role root root` and `althing auth enable`, and repeat this with --user root";
+    let demand = match default {
+        // An open keyspace would give every client the rights that the source denies.
+        Some(user) if user.is_anonymous() && user.is_usable() => {
+            let what = "that Redis' user default has no password but restricted rights, which a keyspace enforces only with logins; nothing was changed";
+            return Failure::new(what).next(format!(
+                "to drop the restrictions, {how_to_drop}; to keep them, give that user and its clients a password, {enable}"
+            ));
+        }
+        Some(_) => "demands a password",
+        None => "may restrict clients without a login",
+    };
+    Failure::new(format_args!(
+        "that Redis {demand}, but this cluster's authentication is off; nothing was changed"
+    ))
+    .next(enable)
 }
 
 fn name_of(client: &Client) -> &str {
@@ -240,4 +265,24 @@ fn created(users: &BTreeMap<String, RedisUser>) -> impl Iterator<Item = (&String
 
 fn serialize_users<S: Serializer>(users: &BTreeMap<String, RedisUser>, out: S) -> Result<S::Ok, S::Error> {
     out.collect_map(created(users).map(|(name, user)| (name, user.public_rules())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_speaks_of_a_demanded_password_only_if_there_is_one() {
+        for (rules, expected) in [
+            (Some("on nopass ~* &* +@all -flushall"), "has no password but restricted rights"),
+            (Some("on >secret ~* +@all"), "demands a password"),
+            (Some("on nopass -@all"), "demands a password"),
+            (Some("off nopass ~* +@all"), "demands a password"),
+            (None, "may restrict"),
+        ] {
+            let user = rules.map(|rules| RedisUser::parse(&Vec::from_iter(rules.split(' ')), false).unwrap());
+            let failure = needs_authentication(user.as_ref(), "add --skip-plan");
+            assert!(failure.what().contains(expected), "{rules:?}: {}", failure.what());
+        }
+    }
 }
