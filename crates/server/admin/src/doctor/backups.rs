@@ -19,6 +19,9 @@ pub fn finding(facts: &Facts) -> Option<Finding> {
     if has_condition(facts, "backup_too_old") || has_condition(facts, "archive_") {
         return None; // that row says more, and "ok" would contradict it
     }
+    if has_condition(facts, "awaiting_decision") {
+        return None; // a member that waits beside its backups runs no schedule yet, and that row names --backup-to
+    }
     let newest = |age: fn(&BackupStatus) -> Option<u64>| told.iter().filter_map(|it| age(it)).min();
     let mut known = Vec::new();
     if let Some(archive) = told.iter().filter_map(|it| it.archive).min_by_key(|it| it.age_seconds) {
@@ -128,6 +131,15 @@ mod tests {
         let mut facts = all_tell(&BackupStatus { archive, ..BackupStatus::default() });
         change(&mut facts, 1, |state| {
             state.told.conditions = vec![Condition::warning("archive_gap", "", "")]
+        });
+        assert_eq!(row(&facts), None);
+    }
+
+    #[test]
+    fn a_cluster_that_waits_beside_its_backups_is_not_told_that_it_has_none() {
+        let mut facts = all_tell(&BackupStatus::default());
+        change(&mut facts, 1, |state| {
+            state.told.conditions = vec![Condition::critical("awaiting_decision", "", "")]
         });
         assert_eq!(row(&facts), None);
     }
