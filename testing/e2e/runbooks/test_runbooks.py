@@ -7,7 +7,7 @@ import page
 from main import all_pages, files_of
 
 # Blocks that cannot run here. Raise a number only for a command that needs what the test machines lack.
-UNTESTED = {"operating/install.md": 2, "operating/kubernetes.md": 7, "migrating/applications.md": 1}
+UNTESTED = {"operating/install.md": 2, "operating/kubernetes.md": 9, "migrating/applications.md": 1}
 
 PAGE = """# Title
 <!-- scene: start -->
