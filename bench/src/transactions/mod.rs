@@ -163,7 +163,7 @@ impl Bench {
             runtime
                 .block_on(database.create_table("accounts (id INT PRIMARY KEY, balance BIGINT NOT NULL)"))?;
             runtime.block_on(database.query(&format!("INSERT INTO accounts VALUES {}", rows.join(","))))?;
-            members.succeed(&["resource", "add", name, &database.url(database.port)])?;
+            members.succeed(&["resource", "add", name, &database.plain_url(database.port)])?;
         }
         Ok(Bench {
             runtime,

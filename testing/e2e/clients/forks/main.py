@@ -50,7 +50,9 @@ class Drill:
         books.create_tables()
         self.primary.run("keyspace", "create", "system")
         for name, url in books.URLS.items():
-            self.primary.run("resource", "add", name, url.set(port=self.to_database[name].port).render_as_string(hide_password=False))
+            # The relay reads the statements.
+            relayed = url.set(port=self.to_database[name].port, query={"sslmode": "disable"})
+            self.primary.run("resource", "add", name, relayed.render_as_string(hide_password=False))
 
     def new_site(self, size: int, *flags: str) -> Site:
         site = Site(self.stack.enter_context(Member.cluster(self.program, size, flags=[*FLAGS, *flags])))

@@ -111,6 +111,7 @@ fn audit_log(cluster: &Cluster, token: &str) -> anyhow::Result<()> {
     as_user(cluster.admin(), &login).is_refused("put /b 1", "permission denied")?;
     let mut redis = cluster.redis("redis", 0)?;
     redis.expect(&format!("auth line\nbreak{} guess", "x".repeat(10_000)), "WRONGPASS")?;
+    redis.expect("auth ann guess", "WRONGPASS")?;
     redis.expect(&format!("auth {token}"), "OK")?;
     redis.expect("get /b", "NOPERM")?;
     ensure!(redis.call("eval return(redis.call('get','/b')) 0").is_err());
@@ -128,7 +129,7 @@ fn audit_log(cluster: &Cluster, token: &str) -> anyhow::Result<()> {
         ["denied", "ann", "zookeeper: create"],
         ["denied", "ann", "PUT /v1/kv/b"],
         ["denied", "ann", "POST /althing/v1/tokens"],
-        ["login failed", "line\\nbreak", "wrong"],
+        ["login failed", "ann", "wrong"],
         ["administration", "UserAdd", "done"],
         ["administration", "root", "revoked the token ci of ann"],
         ["administration", "root", "deleted the keyspace memcached"],
@@ -139,6 +140,7 @@ fn audit_log(cluster: &Cluster, token: &str) -> anyhow::Result<()> {
         );
     }
     ensure!(lines.iter().all(|line| line.len() < 2000), "an audit line is not bounded");
+    ensure!(!log.contains("nbreak"), "the log has a name that no user has");
     ensure!(!log.contains(token) && !log.contains("-secret"), "the log has a secret");
     Ok(())
 }

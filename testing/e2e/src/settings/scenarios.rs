@@ -184,9 +184,9 @@ tls-max-version: 'TLS1.3'
         ..NOTHING
     },
     Scenario {
-        name: "a file with CRLF and a stale key, under a unit that sets variables",
+        name: "a file with CRLF, under a unit that sets variables",
         variables: "ETCD_CONFIG_FILE=etcd.yaml ETCD_NAME=host ETCD_DATA_DIR=unit ETCD_INITIAL_CLUSTER_TOKEN=unit",
-        file: "name: a\r\ndata-dir: data\r\ninitial-cluster-token: '007'\r\nca-file: old.pem\r\n\
+        file: "name: a\r\ndata-dir: data\r\ninitial-cluster-token: '007'\r\n\
                listen-client-urls: http://127.0.0.1:{client}\r\nadvertise-client-urls: http://127.0.0.1:{client}\r\n\
                listen-peer-urls: http://127.0.0.1:{peer}\r\ninitial-advertise-peer-urls: http://127.0.0.1:{peer}\r\n\
                initial-cluster: a=http://127.0.0.1:{peer}\r\n",

@@ -288,6 +288,11 @@ impl Database {
         format!("{scheme}://app:{PASSWORD}@127.0.0.1:{port}/bank")
     }
 
+    /// The same without TLS: for a relay, which reads the statements, and beside a client that has no TLS.
+    pub fn plain_url(&self, port: u16) -> String {
+        format!("{}?sslmode=disable", self.url(port))
+    }
+
     /// Creates a table that `app` may use.
     ///
     /// # Errors

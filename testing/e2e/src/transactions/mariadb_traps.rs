@@ -143,5 +143,11 @@ pub async fn the_marker_row_tells_the_true_outcome(rig: &mut Rig) -> anyhow::Res
 }
 
 fn add_again(rig: &Rig) -> anyhow::Result<String> {
-    rig.members.succeed(&["resource", "add", "maria", &rig.mariadb.url(rig.to_mariadb.port), "--replace"])
+    rig.members.succeed(&[
+        "resource",
+        "add",
+        "maria",
+        &rig.mariadb.plain_url(rig.to_mariadb.port),
+        "--replace",
+    ])
 }

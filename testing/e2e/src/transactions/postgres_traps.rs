@@ -127,7 +127,7 @@ pub async fn a_rollback_by_hand_is_reported_until_forgotten(rig: &mut Rig) -> an
 
 pub async fn a_branch_survives_a_crash_and_a_change_of_user(rig: &mut Rig) -> anyhow::Result<()> {
     rig.postgres.query(&format!("CREATE ROLE stranger LOGIN PASSWORD '{PASSWORD}'")).await?;
-    let url = rig.postgres.url(rig.to_postgres.port);
+    let url = rig.postgres.plain_url(rig.to_postgres.port);
     rig.to_postgres.arm("COMMIT PREPARED", Fault::Cut);
     rig.members.succeed(&marking("role", &[]))?;
     let replace = ["resource", "add", "pg", &url.replace("app:", "stranger:"), "--replace"];

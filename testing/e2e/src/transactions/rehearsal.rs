@@ -44,8 +44,10 @@ pub async fn a_database_in_which_recovery_fails_is_refused(rig: &mut Rig) -> any
         (&rig.mariadb, &rig.to_mariadb, "XA ROLLBACK"),
     ] {
         relay.arm(statement, Fault::Cut);
-        rig.members
-            .fail(&["resource", "add", "again", &database.url(relay.port)], "recovery failed to end it")?;
+        rig.members.fail(
+            &["resource", "add", "again", &database.plain_url(relay.port)],
+            "recovery failed to end it",
+        )?;
         relay.disarm();
         until_ok_async("the trial branch is gone", async || database.has_prepared(0).await).await?;
     }
@@ -64,7 +66,7 @@ pub async fn a_role_that_the_user_cannot_become_is_named_and_prepares_nothing(
         "resource",
         "add",
         "pg",
-        &rig.postgres.url(rig.to_postgres.port),
+        &rig.postgres.plain_url(rig.to_postgres.port),
         "--replace",
     ])?;
     ensure!(said.contains("GRANT web TO app WITH SET TRUE") == has_set_right, "{said}");

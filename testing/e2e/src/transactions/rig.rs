@@ -52,7 +52,7 @@ impl Rig {
         let members = Members::start_with_ports(althing, members, flags, ports)?;
         for (name, database, relay) in [("pg", &postgres, &to_postgres), ("maria", &mariadb, &to_mariadb)] {
             database.create_table("marks (id VARCHAR(64) PRIMARY KEY)").await?;
-            members.succeed(&["resource", "add", name, &database.url(relay.port)])?;
+            members.succeed(&["resource", "add", name, &database.plain_url(relay.port)])?;
         }
         Ok(Rig { members, postgres, mariadb, to_postgres, to_mariadb, authority })
     }

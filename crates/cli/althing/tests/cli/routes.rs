@@ -26,6 +26,7 @@ const PUBLIC: &[&str] = &[
     "/metrics",
     "/ui",
     "/althing/v1/dashboard/session",
+    "/althing/v1/decision",
     "/althing/v1/gateway/ready",
     "/althing/v1/mirror/peer/standing",
 ];
