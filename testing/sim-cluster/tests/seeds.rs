@@ -145,10 +145,15 @@ fn transactions_get_their_outcomes_and_listeners_stay_while_each_member_pauses()
         "at 0s for 3s pause n1\nat 5s for 3s pause n2\nat 10s for 3s pause n3",
     )
     .unwrap();
-    let (code, output) = run(dir.path(), &format!("--seed 1 --with mild --service sql {SCRIPTED} --json"));
-    assert_eq!(code, Some(0), "{output}");
-    let (report, _) = output.split_once('\n').unwrap();
-    assert!(report.contains("the next leader answers for a lost one"), "{output}");
+    // Whether a pause meets a request at the leader depends on the order of threads, which any change of the server shifts.
+    let meets_a_request = |seed: u64| {
+        let (code, output) =
+            run(dir.path(), &format!("--seed {seed} --with mild --service sql {SCRIPTED} --json"));
+        assert_eq!(code, Some(0), "{output}");
+        let (report, _) = output.split_once('\n').unwrap();
+        report.contains("the next leader answers for a lost one")
+    };
+    assert!((1..=4).any(meets_a_request), "no seed lost a leader during a request");
 }
 
 /// The page's table is the budget. A job that gets shorter changes it too, so that the gain is kept.

@@ -96,6 +96,8 @@ async fn no_extreme_field_of_any_rpc_ends_the_member_now_or_at_its_restart() {
         send(&server, &mut rng, method, PATIENCE).await;
     }
     server.stop().await;
+    // A real restart is a new process. In this one, the index of contended locks keeps the files open until its locks are idle.
+    tokio::time::sleep(Duration::from_secs(10)).await;
 
     let mut server = TestServer::on_disk(directory.path(), &urls, config).await.remove(0);
     let before = pb::RangeRequest { key: longest.into(), revision: revision - 1, ..Default::default() };
