@@ -226,6 +226,31 @@ impl Restore {
     }
 }
 
+/// For a member that has `--restore-from`, and has started before. A restore leaves traces, so a cluster with none had its first start
+/// without the setting. It would serve as an empty cluster, although its operator expects the data.
+pub(super) async fn refuse_if_unused(context: &Context) -> Result<(), Failure> {
+    let default = context.keyspaces.default_store();
+    let is_unused = || {
+        let reader = default.reader();
+        let has_keys = reader.revision().map_err(Failure::new)? > 1;
+        let has_users = reader.auth_status().revision > 1;
+        Ok::<_, Failure>(!has_keys && !has_users && context.keyspaces.catalog().keyspaces().is_empty())
+    };
+    // An ordinary restart ends here, and waits for no quorum.
+    if !is_unused()? {
+        return Ok(());
+    }
+    // This member may have been down for all writes.
+    while default.read_barrier(TIMEOUT).await.is_err() {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    if !is_unused()? {
+        return Ok(());
+    }
+    Err(Failure::new("the cluster is empty, and --restore-from cannot act, because its first start was without that setting")
+        .next("to restore, empty the data directories of all members; to serve without the data, remove the setting"))
+}
+
 /// The member whose name sorts first does the work.
 fn is_restorer(config: &Config) -> bool {
     config.members.all.keys().next() == Some(&config.members.name)

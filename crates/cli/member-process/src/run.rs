@@ -26,7 +26,7 @@ use serving::client_port::ListenerKind;
 
 use super::first_start::Pending;
 use super::join::{self, ReadLogin};
-use super::own_backups;
+use super::{own_backups, restore_from};
 
 /// What a process ends with whose member was removed: restarting it is of no use.
 const EXIT_REMOVED: u8 = 3;
@@ -89,7 +89,8 @@ pub fn run(mut settings: Settings, read_login: ReadLogin<'_>, host: Host) -> Out
     if let Some(rehearsal) = crate::rehearsal::of(&settings, &config) {
         member.rehearse_restarts_with(rehearsal);
     }
-    let outcome = runtime.block_on(serve(member, &config, pending, host));
+    let has_restore_source = !settings.text("restore-from").trim().is_empty();
+    let outcome = runtime.block_on(serve(member, &config, pending, has_restore_source, host));
     runtime.shutdown_timeout(BLOCKING_CALLS_TIMEOUT);
     outcome
 }
@@ -104,7 +105,13 @@ fn start_logging(settings: &Settings) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn serve(mut member: Member, config: &Config, pending: Option<Pending>, host: Host) -> Outcome {
+async fn serve(
+    mut member: Member,
+    config: &Config,
+    pending: Option<Pending>,
+    has_restore_source: bool,
+    host: Host,
+) -> Outcome {
     let context = member.context().clone();
     let announced = async {
         let must_wait = own_backups::is_contradicted(&context).await?;
@@ -115,6 +122,9 @@ async fn serve(mut member: Member, config: &Config, pending: Option<Pending>, ho
             return Ok(());
         }
         if context.ready().await {
+            if has_restore_source {
+                restore_from::refuse_if_unused(&context).await?;
+            }
             announce(config);
         }
         std::future::pending().await

@@ -174,3 +174,19 @@ fn system_is_not_restored_into_a_cluster_of_an_older_version() {
     stdout_of(&[&at, "snapshot", "restore", &live]);
     assert!(stdout_of(&[&at, "tx", "show", "once"]).contains("committed"));
 }
+
+#[test]
+fn a_restore_source_after_a_trial_start_is_refused_only_while_the_cluster_is_empty() {
+    let files = Files::new();
+    let source = format!("--restore-from={}", files.path("backups"));
+    let mut server = files.start("data", &[]);
+    server.stop(rustix::process::Signal::TERM);
+
+    let refusal = failure_of(&[&server.arguments()[..], &[&source]].concat());
+    assert!(refusal.contains("--restore-from cannot act"), "{refusal}");
+
+    server.restart();
+    server.client(&["put", "kept", "yes"]);
+    server.stop(rustix::process::Signal::TERM);
+    assert!(files.start("data", &[&source]).client(&["get", "kept"]).contains("yes"));
+}
