@@ -242,7 +242,9 @@ impl<'t> Follower<'t> {
             match self.source.client_write(before, self.target.revision()).await? {
                 Some(write) if round_started > started + QUIET_TIMEOUT => return Err(still_written(&write)),
                 Some(write) => {
-                    if last_write_at.replace(Instant::now()).is_none() {
+                    let is_first = last_write_at.is_none();
+                    last_write_at = Some(Instant::now());
+                    if is_first {
                         let seconds = QUIET_TIMEOUT.as_secs();
                         self.display.note(&format!(
                             "clients still write to the source: {write}; waiting up to {seconds} s for them to stop"

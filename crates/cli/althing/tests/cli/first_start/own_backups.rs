@@ -57,8 +57,11 @@ fn a_cluster_that_has_lost_its_disks_waits_until_it_is_restored() {
     let replace = format!("members replace n3 --peer-urls {} --no-wait", cluster.peer_url(2));
     eventually(|| admin.run(&replace)).unwrap();
     cluster.nodes[2].joins = true;
+    // The log still has the lines of the earlier wait.
+    fs::write(&cluster.nodes[2].log, "").unwrap();
     cluster.restart(&[2]).unwrap();
-    assert!(!cluster.log_tail(2).contains("until you decide"), "a member that joins does not wait");
+    let log = fs::read_to_string(&cluster.nodes[2].log).unwrap();
+    assert!(log.contains("started") && !log.contains("until you decide"), "a member that joins waits: {log}");
 }
 
 #[test]
