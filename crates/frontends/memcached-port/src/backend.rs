@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use keyspaces::{Feature, Keyspace, Keyspaces};
+use keyspaces::{Keyspace, Keyspaces};
 use redis_machine::memcached::{self, Action, Batch, Operation, Reply, Status};
 use redis_machine::{ClientId, DbKey, Request, Rights};
 use redis_store::{Company, Label, Link, LocalState, MODEL, Mode, RedisModel, Rounds, Summary};
@@ -147,7 +147,6 @@ impl Backend {
         if let Action::Store(store) = action
             && matches!(store.mode, memcached::Mode::Append | memcached::Mode::Prepend)
             && let Some(bytes_max) = self.item_bytes()
-            && self.host.has(Feature::CurrentRedisCommands)
         {
             *action = Action::Join(store.clone(), bytes_max as u32);
         }

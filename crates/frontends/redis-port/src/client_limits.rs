@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use budget::memory::{buffer_bytes_max, refuse_buffer};
-use redis_machine::limits::{COMMAND_BYTES_MAX, OutputLimits};
+use redis_machine::limits::OutputLimits;
 use redis_machine::{Error, Result, Settings};
 
 use crate::client::Client;
@@ -26,17 +26,14 @@ pub(crate) struct ClientLimits {
 }
 
 impl ClientLimits {
-    /// `option_bytes` is the keyspace's `command-bytes`. `has_parts` says whether requests can be logged in parts.
-    pub(crate) fn update(&self, settings: &Settings, option_bytes: Option<usize>, has_parts: bool) {
+    /// `option_bytes` is the keyspace's `command-bytes`.
+    pub(crate) fn update(&self, settings: &Settings, option_bytes: Option<usize>) {
         let configured = |name| settings.number(name) as usize;
         let request_bytes = configured("client-query-buffer-limit");
-        let option_bytes =
-            option_bytes.or((!has_parts).then_some(COMMAND_BYTES_MAX)).filter(|bytes| *bytes < request_bytes);
+        let option_bytes = option_bytes.filter(|bytes| *bytes < request_bytes);
         self.request_bytes.store(option_bytes.unwrap_or(request_bytes), Relaxed);
         self.option_bytes.store(option_bytes.unwrap_or(0), Relaxed);
-        // Without parts, the setting is a constant that `command-bytes` overrides.
-        self.argument_bytes
-            .store(if has_parts { configured("proto-max-bulk-len") } else { usize::MAX }, Relaxed);
+        self.argument_bytes.store(configured("proto-max-bulk-len"), Relaxed);
         self.push_bytes.store(settings.output_limits().pubsub.hard_bytes(), Relaxed);
     }
 
@@ -143,17 +140,12 @@ mod tests {
     fn the_lower_of_the_option_and_the_setting_limits_a_request() {
         let limits = ClientLimits::default();
         let mut settings = Settings::default();
-        for (option, has_parts, expected) in [
-            (None, true, 1 << 30),
-            (None, false, 16 << 20),
-            (Some(30 << 20), false, 30 << 20),
-            (Some(2048), true, 2048),
-        ] {
-            limits.update(&settings, option, has_parts);
+        for (option, expected) in [(None, 1 << 30), (Some(2048), 2048)] {
+            limits.update(&settings, option);
             assert_eq!(limits.request_bytes(), expected);
         }
         settings.set("client-query-buffer-limit", "1mb").unwrap();
-        limits.update(&settings, Some(30 << 20), true);
+        limits.update(&settings, Some(30 << 20));
         let error = limits.request_too_large("command").0;
         assert!(error.contains("exceeds 1 MiB") && error.contains("client-query-buffer-limit"), "{error}");
     }

@@ -141,10 +141,8 @@ fn admit(session: &Session, spec: &'static Spec, args: &[&[u8]]) -> Result<Admit
             spec.name
         )));
     }
-    redis_store::admit_command_on(&session.hub.name, spec, args, |padded| {
-        unchecked_growth(session, spec, args, padded)
-    })
-    .map_err(|cause| Error::with_code("OOM", cause))?;
+    redis_store::admit_command(&session.hub.name, spec, args)
+        .map_err(|cause| Error::with_code("OOM", cause))?;
     if matches!(spec.name, "flushall" | "flushdb") {
         redis_store::note_flush(session.id(), &session.login.user());
     }
@@ -156,25 +154,6 @@ fn admit(session: &Session, spec: &'static Spec, args: &[&[u8]]) -> Result<Admit
         spec,
         slot: if session.shards.is_cluster() { sharded::route(session, spec, args)? } else { None },
     })
-}
-
-/// What padding a string to `padded` bytes adds, unless the machine checks that itself.
-#[cold]
-fn unchecked_growth(session: &Session, spec: &'static Spec, args: &[&[u8]], padded: usize) -> usize {
-    if session.hub.host.has(node::Feature::CheckedGrowth) && session.hub.settings().checks_growth() {
-        return 0;
-    }
-    padded.saturating_sub(local_length(session, spec, args).unwrap_or(0))
-}
-
-/// The length of the command's string in this member's replica.
-fn local_length(session: &Session, spec: &'static Spec, args: &[&[u8]]) -> Option<usize> {
-    let slot = if session.shards.is_cluster() { sharded::route(session, spec, args).ok()? } else { None };
-    let shard = session.shards.link(shard_of(session, slot).unwrap_or(0)).local()?;
-    let mut batch = redis_machine::Batch { db: session.db, ..Default::default() };
-    batch.commands.push(&[b"strlen", args[1]]);
-    let outcome = shard.reader().lock().read(&batch, redis_store::unix_ms(), 0)?;
-    str::from_utf8(&outcome.replies).ok()?.strip_prefix(':')?.trim_end().parse().ok()
 }
 
 /// Refuses a write whose client had asked for a reply. That client may since have written a newer value at another member.

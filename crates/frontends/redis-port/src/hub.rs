@@ -160,11 +160,6 @@ impl Hub {
             .is_some_and(|it| it == value)
     }
 
-    /// The version of Redis that it reports.
-    pub(crate) fn redis_version(&self) -> &'static str {
-        redis_machine::limits::redis_version(self.host.has(node::Feature::Redis74))
-    }
-
     pub(crate) fn member(&self) -> NodeId {
         NodeId(self.origin.member)
     }
@@ -197,11 +192,7 @@ impl Hub {
 
     fn update_client_limits(&self) {
         let option = RedisModel::size_option(&self.keyspaces, &self.name, RedisModel::COMMAND_BYTES_OPTION);
-        self.client_limits.update(
-            &self.settings(),
-            option,
-            self.keyspaces.has(node::Feature::LargeRedisRequests),
-        );
+        self.client_limits.update(&self.settings(), option);
     }
 
     /// The figures of this member's replicas now.

@@ -73,7 +73,7 @@ impl Hub {
         }
         self.replacement.is_replaced.store(latest.is_some(), Ordering::Relaxed);
         // First, so that Sentinel's subscribers learn where to go.
-        sentinel::events::announce(self).await;
+        sentinel::events::announce(self);
         if latest.is_some() {
             reached!("a Redis keyspace is replaced by its fallback", if latest != Some(Replacement::Cluster));
             self.clients().iter().for_each(|client| client.send(Mail::Replaced));

@@ -15,7 +15,7 @@ pub(crate) fn is_count(spec: &Spec) -> bool {
     matches!(spec.name, "pubsub|numsub" | "pubsub|shardnumsub" | "pubsub|numpat")
 }
 
-/// Answers such a command. Returns `false` if the shard is to answer it: it leaves nobody out, or the shard's host is of release 0.6.
+/// Answers such a command. Returns `false` if the shard is to answer it, because nobody is left out.
 pub(crate) async fn answer(session: &mut Session, spec: &Spec, args: &[&[u8]]) -> bool {
     let left_out = left_out(session);
     if left_out.is_empty() {
@@ -24,8 +24,7 @@ pub(crate) async fn answer(session: &mut Session, spec: &Spec, args: &[&[u8]]) -
     let mut command = Commands::default();
     command.push(args);
     match session.shards.link(0).count_subscribers(command, left_out).await {
-        Ok(None) => return false,
-        Ok(Some(reply)) => {
+        Ok(reply) => {
             session.hub.feed_monitors(&session.client, session.db, args);
             crate::recording::record_alone(session, spec, args, &reply, trace_spans::Span::default());
             if !session.is_muted {

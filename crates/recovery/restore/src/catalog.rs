@@ -1,14 +1,15 @@
 //! A restore's requests about keyspaces.
 
+use std::collections::BTreeMap;
+
 use api_types::backup::manifest::{Entry, Manifest, RESTORE_KEYSPACE_PATH};
 use api_types::fork::{RESTORED_PATH, Restored, SOURCE_PARAMETER};
 use api_types::keyspace::{CHANGE_TIMEOUT, CreateRequest, KeyspaceInfo, KeyspaceList, PATH, UpdateRequest};
 use api_types::placement::{DrainState, Role};
 use backup_files::format::{InPlace, Verified};
 use client::Client;
-use client::api::ApiFailure;
 use futures_util::future::LocalBoxFuture;
-use http::{Method, StatusCode};
+use http::Method;
 use keyspaces::{DEFAULT, EVENTUAL, RESTORING_OPTION, SYSTEM};
 use recovery_core::restore::Unplaceable;
 use report::failure::Failure;
@@ -19,6 +20,9 @@ use crate::Options;
 
 /// The option by which a Redis keyspace demands a login on its ports.
 pub(crate) const AUTH_OPTION: &str = "auth";
+
+/// A backup may give it the value `quorum`. A reshard always waits for all replicas.
+const RETIRED_OPTION: &str = "reshard-waits-for";
 
 /// A member that has just started creates the keyspaces of its listeners, and may do so first. Returns whether this call has.
 pub(crate) async fn create(client: &Client, entry: &Entry, file: &Verified) -> Result<bool, Failure> {
@@ -36,8 +40,8 @@ pub(crate) async fn create(client: &Client, entry: &Entry, file: &Verified) -> R
 pub(crate) async fn add_options(client: &Client, entry: &Entry) -> Result<(), Failure> {
     let path = format!("{PATH}/{}", entry.name);
     let found: KeyspaceInfo = client.api_get(&path).await?;
-    let lacking = entry
-        .options
+    let options = options_of(entry);
+    let lacking = options
         .iter()
         .filter(|(name, _)| *name != keyspaces::QUOTA_OPTION && !found.options.contains_key(*name));
     let request = UpdateRequest {
@@ -88,16 +92,7 @@ pub fn record_fork<'a>(
         // A manifest is not trusted to hold only what a URL may.
         let source = manifest.cluster_id.as_deref().and_then(|id| u64::from_str_radix(id, 16).ok());
         let query = source.map(|id| format!("?{SOURCE_PARAMETER}={id:x}")).unwrap_or_default();
-        match client.api_send::<Value>(Method::POST, &format!("{RESTORED_PATH}{query}"), &restored).await {
-            // Members of release 0.6.0 record a fork only in `system`, and know no drill.
-            Err(ApiFailure::Refused { status: StatusCode::NOT_FOUND, .. }) if !options.is_drill => {
-                if has_system {
-                    let path = format!("{PATH}/{SYSTEM}/restored?resume={}", options.resumes_open_work);
-                    client.api_send::<Value>(Method::POST, &path, &()).await?;
-                }
-            }
-            answer => drop(answer?),
-        }
+        client.api_send::<Value>(Method::POST, &format!("{RESTORED_PATH}{query}"), &restored).await?;
         if has_system && !options.resumes_open_work {
             output::warning("work that was open may be in doubt, and wait to be resumed: althing fork list");
         }
@@ -156,9 +151,16 @@ pub(crate) fn in_place(file: &Verified) -> Result<Box<dyn InPlace + '_>, Failure
         .ok_or_else(|| Failure::new(format_args!("a backup of the model {} does not fit here", file.model())))
 }
 
+/// The options of a keyspace in a backup, without one that members no longer accept.
+fn options_of(entry: &Entry) -> BTreeMap<String, String> {
+    let mut options = entry.options.clone();
+    options.remove(RETIRED_OPTION);
+    options
+}
+
 /// `system` stays hidden from the services until it is whole.
 pub(crate) fn create_request(entry: &Entry) -> CreateRequest {
-    let mut options = entry.options.clone();
+    let mut options = options_of(entry);
     if entry.name == SYSTEM {
         options.insert(RESTORING_OPTION.to_owned(), true.to_string());
     }

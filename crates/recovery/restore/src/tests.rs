@@ -83,6 +83,14 @@ fn backup_at(moment_ms: i64) -> tempfile::TempDir {
     directory
 }
 
+#[test]
+fn a_backup_with_a_retired_option_is_restored_without_it() {
+    let options = [("reshard-waits-for", "quorum"), ("reads", "quorum")];
+    let options = options.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    let request = catalog::create_request(&Entry { options, ..Entry::default() });
+    assert_eq!(Vec::from_iter(request.options.keys()), ["reads"]);
+}
+
 fn options(bump_revision: Option<i64>) -> Options {
     Options { bump_revision, ..Options::new(Formats(&[]), None) }
 }

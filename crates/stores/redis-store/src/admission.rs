@@ -1,34 +1,16 @@
 //! Refuses writes for which a member has no memory or disk, before they reach the log.
 
-use budget::memory::{admit_buffer, admit_write, buffer_bytes_max};
+use budget::memory::admit_write;
 use budget::{Shortage, disk};
-use redis_machine::{Request, Route, Spec, flag, padded_bytes, table};
+use redis_machine::{Request, Route, Spec, flag, table};
 
 /// Admits a command to `keyspace`. Those that only remove data always pass.
 ///
 /// # Errors
 /// What is short.
-pub fn admit_command(keyspace: &str, spec: &Spec, args: &[&[u8]]) -> Result<(), Shortage> {
-    admit_command_on(keyspace, spec, args, |padded| padded)
-}
-
-/// The same for a caller who knows more. If a command pads a string to a large length, `unchecked_growth` turns that length into the
-/// bytes that the command adds and that the machine does not check itself.
-///
-/// # Errors
-/// What is short.
-pub fn admit_command_on(
-    keyspace: &str,
-    spec: &Spec,
-    args: &[&[u8]],
-    unchecked_growth: impl FnOnce(usize) -> usize,
-) -> Result<(), Shortage> {
+pub fn admit_command(keyspace: &str, spec: &Spec, _: &[&[u8]]) -> Result<(), Shortage> {
     if spec.has(flag::GROWS) {
         admit_write(keyspace)?;
-        let padded = padded_bytes(spec, args);
-        if padded > 0 && padded > buffer_bytes_max() {
-            admit_buffer(unchecked_growth(padded), "a Redis string of that length")?;
-        }
     } else if fills_the_log(spec) {
         disk::admit(0)?;
         disk::admit_elsewhere(keyspace)?;

@@ -16,7 +16,6 @@ use budget::memory::{Buffer, Churn, buffer_bytes_max};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use keyspaces::{GroupId, Keyspaces};
-use node::Feature;
 use redis_machine::replication::{Anchor, Backlog, Cursor, LAG_BYTES_MAX, Mark, Retention, Span};
 use redis_machine::{Export, Request};
 use rpc::{Codec, Declined, Method};
@@ -88,9 +87,6 @@ pub struct Resumption {
 /// Why a shard cannot be followed now.
 #[derive(Debug, thiserror::Error)]
 pub enum FeedError {
-    /// Its group lacks `Feature::RedisFollowers`.
-    #[error("followers need `althing upgrade finalize` first")]
-    NotUpgraded,
     /// Its replica has no quorum, or is not whole.
     #[error("the shard is not available: {0}")]
     Unavailable(#[from] RunError),
@@ -247,9 +243,6 @@ impl Feed {
     async fn join(&self) -> Result<Option<u64>, FeedError> {
         if self.current_span().await?.is_some() {
             return Ok(None);
-        }
-        if !self.shard.node().version().has(Feature::RedisFollowers) {
-            return Err(FeedError::NotUpgraded);
         }
         let mark = new_mark(&self.shard);
         let locate = Locate { group: self.group, nonce: mark.nonce };

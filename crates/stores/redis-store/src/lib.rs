@@ -35,8 +35,8 @@ mod share;
 mod shedding;
 mod waiting;
 
-pub use acl::{AclError, AclLogin, AclPassword, AclPermissions, AclRule, AclUser, NamedPassword};
-pub use admission::{admit_command, admit_command_on};
+pub use acl::{AclError, AclLogin, AclPassword, AclPermissions, AclRule, NamedPassword};
+pub use admission::admit_command;
 pub use backup::edits::KeyEdits;
 pub use backup::fallback::{FALLBACK_LINK, FallbackQuery};
 pub use backup::{RdbKeyspace, RedisImporter, check_databases, import_batches, key_batches};

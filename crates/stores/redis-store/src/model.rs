@@ -8,7 +8,7 @@ use keyspaces::export::Exporter;
 use keyspaces::fork::OnFork;
 use keyspaces::history::History;
 use keyspaces::{
-    Feature, Keyspace, Model, QUOTA_OPTION, ReplicaHandle, Setting, Spec, Started, Usage, Values, Version,
+    Keyspace, Model, QUOTA_OPTION, ReplicaHandle, Setting, Spec, Started, Usage, Values, Version,
     is_memory_only,
 };
 use node::{Config, Durability, Keyring, LeaseReads, Node, OfflineMember, RepairError, StartError};
@@ -66,7 +66,7 @@ impl RedisModel {
     /// The option that says what `maxmemory` limits: each `shard`, or the whole `keyspace`.
     pub const MAXMEMORY_SCOPE_OPTION: &str = "maxmemory-scope";
 
-    /// The option that says which replicas must have a reshard's steps before it goes on: `all`, or a `quorum`.
+    /// An option that can only say what always holds: a reshard waits for `all` replicas. A stored `quorum` has no effect.
     pub const RESHARD_WAITS_FOR_OPTION: &str = "reshard-waits-for";
 
     /// The option that says when its Redis ports demand a login: as the `cluster` does, or always (`required`).
@@ -75,7 +75,7 @@ impl RedisModel {
     /// The shards that an `auto` keyspace has at least. With one, it would not begin as a Redis Cluster.
     pub const AUTO_SHARDS_MIN: u32 = 2;
 
-    /// The options that need `Feature::ElasticShards`. A running replica follows them.
+    /// The options for the number of shards and their limits. A running replica follows them.
     const ELASTIC_OPTIONS: [&str; 4] = [
         Self::SHARDS_OPTION,
         Self::SHARD_BYTES_OPTION,
@@ -97,7 +97,7 @@ impl RedisModel {
         Setting { name: Self::SHARD_BYTES_OPTION, values: Values::Number("bytes") },
         Setting { name: Self::SHARD_REQUESTS_OPTION, values: Values::Number("requests per second") },
         Setting { name: Self::MAXMEMORY_SCOPE_OPTION, values: Values::OneOf(&["shard", "keyspace"]) },
-        Setting { name: Self::RESHARD_WAITS_FOR_OPTION, values: Values::OneOf(&["all", "quorum"]) },
+        Setting { name: Self::RESHARD_WAITS_FOR_OPTION, values: Values::OneOf(&["all"]) },
         Setting { name: Self::AUTH_OPTION, values: Values::OneOf(&["cluster", "required"]) },
         Setting::QUOTA,
     ];
@@ -142,6 +142,9 @@ impl Model for RedisModel {
     }
 
     fn check(&self, spec: &Spec) -> Result<(), String> {
+        if spec.options.get(Self::RESHARD_WAITS_FOR_OPTION).is_some_and(|it| it == "quorum") {
+            return Err("reshard-waits-for=quorum could lose keys, and is gone: set reshard-waits-for=all, and remove a member that is lost for good".to_owned());
+        }
         Setting::check_all(Self::SETTINGS, spec)?;
         if Self::is_elastic(&spec.options) && spec.shards < Self::AUTO_SHARDS_MIN {
             return Err(
@@ -187,32 +190,9 @@ impl Model for RedisModel {
         Ok(())
     }
 
-    fn required_feature(&self, spec: &Spec) -> Option<Feature> {
-        if spec.options.contains_key(Self::CLUSTER_OPTION) {
-            return Some(Feature::ClusterOfOneShard);
-        }
-        if spec.options.contains_key(Self::RESHARD_WAITS_FOR_OPTION) {
-            return Some(Feature::RepairableReshards);
-        }
-        if spec.options.contains_key(Self::AUTH_OPTION) {
-            return Some(Feature::KeyspaceAuth);
-        }
-        if is_memory_only(&spec.options) {
-            return Some(Feature::MemoryOnlyKeyspaces);
-        }
-        Self::ELASTIC_OPTIONS
-            .iter()
-            .any(|option| spec.options.contains_key(*option))
-            .then_some(Feature::ElasticShards)
-    }
-
     /// Without the option, `maxmemory` holds for each shard, as it did in the keyspaces of earlier versions.
-    fn default_options(&self, spec: &Spec, version: Version) -> &'static [(&'static str, &'static str)] {
-        if spec.shards > 1 && version.has(Feature::ElasticShards) {
-            &[(Self::MAXMEMORY_SCOPE_OPTION, "keyspace")]
-        } else {
-            &[]
-        }
+    fn default_options(&self, spec: &Spec, _: Version) -> &'static [(&'static str, &'static str)] {
+        if spec.shards > 1 { &[(Self::MAXMEMORY_SCOPE_OPTION, "keyspace")] } else { &[] }
     }
 
     fn start_group(

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use budget::memory::Account;
-use node::{Feature, MachineHandle, Merged, ProposeError};
+use node::{MachineHandle, Merged, ProposeError};
 use redis_machine::{
     ClientId, Commands, Machine, Outcome, Reader, Request, Settings, StateGuard, Statistics,
 };
@@ -145,10 +145,7 @@ impl Shard {
 
     /// Its share of the keyspace's quota, for reports; 0 is none.
     pub fn quota_bytes(&self) -> u64 {
-        match self.shares_quota() {
-            true => self.0.quota.proportional_part(self.reader().used_memory()),
-            false => self.0.quota.equal_part(),
-        }
+        self.0.quota.proportional_part(self.reader().used_memory())
     }
 
     pub(crate) fn quota(&self) -> &Quota {
@@ -161,11 +158,6 @@ impl Shard {
 
     pub(crate) fn is_memory_only(&self) -> bool {
         keyspaces::is_memory_only(&self.0.start_options)
-    }
-
-    /// Before that, members did not tell each other the sizes of their shards.
-    fn shares_quota(&self) -> bool {
-        self.node().version().has(Feature::ElasticShards)
     }
 
     /// The node that runs it.

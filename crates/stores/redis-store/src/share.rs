@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use keyspaces::{Feature, GroupId, Keyspace, Keyspaces, ShardLoad};
+use keyspaces::{GroupId, Keyspace, Keyspaces, ShardLoad};
 use redis_machine::Request;
 use redis_machine::reshard::{Layout, MemoryShare, Step, Transfer};
 use tokio::time::timeout;
@@ -51,29 +51,26 @@ pub(crate) async fn run(keyspaces: Keyspaces) {
             changes.next().await;
             continue;
         }
-        if keyspaces.has(Feature::ElasticShards) {
-            let (mut all, loads) = (Vec::new(), LazyCell::new(|| keyspaces.shard_loads()));
-            for (keyspace, layout) in clusters {
-                let shards = Shards::of(&keyspaces, keyspace, |id| loads.get(&id).copied());
-                let ends = |it: Transfer| {
-                    Some((keyspace.groups.get(it.source)?.id, keyspace.groups.get(it.target)?.id))
-                };
-                transfers.observe(
-                    &Vec::from_iter(layout.pending().into_iter().filter_map(ends)),
-                    &shards.sizes,
-                    now,
-                );
-                let quota = keyspaces::quota_bytes(keyspace).unwrap_or(keyspaces.default_quota_bytes());
-                shards.share_quota(&transfers.counted(&shards.sizes, quota));
-                all.push(shards);
-            }
-            let mut reports = Vec::new();
-            for shards in &all {
-                let changed = shards.changed_shares(&transfers).await.into_iter();
-                reports.extend(changed.map(|(shard, share)| tell(shard, share)));
-            }
-            join_all(reports).await;
+        let (mut all, loads) = (Vec::new(), LazyCell::new(|| keyspaces.shard_loads()));
+        for (keyspace, layout) in clusters {
+            let shards = Shards::of(&keyspaces, keyspace, |id| loads.get(&id).copied());
+            let ends =
+                |it: Transfer| Some((keyspace.groups.get(it.source)?.id, keyspace.groups.get(it.target)?.id));
+            transfers.observe(
+                &Vec::from_iter(layout.pending().into_iter().filter_map(ends)),
+                &shards.sizes,
+                now,
+            );
+            let quota = keyspaces::quota_bytes(keyspace).unwrap_or(keyspaces.default_quota_bytes());
+            shards.share_quota(&transfers.counted(&shards.sizes, quota));
+            all.push(shards);
         }
+        let mut reports = Vec::new();
+        for shards in &all {
+            let changed = shards.changed_shares(&transfers).await.into_iter();
+            reports.extend(changed.map(|(shard, share)| tell(shard, share)));
+        }
+        join_all(reports).await;
         tokio::time::sleep(keyspaces.scaled(INTERVAL)).await;
     }
 }
@@ -116,9 +113,7 @@ impl<'a> Shards<'a> {
     async fn changed_shares(&self, transfers: &Transfers) -> Vec<(&Shard, MemoryShare)> {
         let (mut changed, mut by_limit) = (Vec::new(), BTreeMap::new());
         for (id, shard) in &self.local {
-            if shard.node().leader() != Some(shard.node().id())
-                || !shard.node().version().has(Feature::ElasticShards)
-            {
+            if shard.node().leader() != Some(shard.node().id()) {
                 continue;
             }
             let look = shard

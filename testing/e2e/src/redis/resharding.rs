@@ -84,10 +84,10 @@ pub(super) fn features(althing: &Althing) -> anyhow::Result<()> {
     check.arg("-B").arg(script("reshard_features.py")).arg(ports(&cluster));
     print!("{}", tools::run(check.arg(&althing.binary).arg(cluster.endpoints()).arg(cluster.dir()))?);
     split_hides_no_keys(althing)?;
-    waits_for_a_dead_member_unless_told(althing)
+    waits_for_a_dead_member(althing)
 }
 
-fn waits_for_a_dead_member_unless_told(althing: &Althing) -> anyhow::Result<()> {
+fn waits_for_a_dead_member(althing: &Althing) -> anyhow::Result<()> {
     let mut cluster = members::start(althing, 3)?;
     members::create_second(&cluster, "--shards 3")?;
     cluster.kill(&[2])?;
@@ -96,10 +96,10 @@ fn waits_for_a_dead_member_unless_told(althing: &Althing) -> anyhow::Result<()> 
     let mut reshard =
         Running::start(admin.bare().args(["--json", "keyspace", "reshard", SECOND, "--shards", "2"]))?;
     reshard.progress_until(|progress| progress.to_string().contains("has not confirmed the last step"))?;
-    admin.run(&format!("keyspace update {SECOND} --set reshard-waits-for=quorum"))?;
+    cluster.restart(&[2])?;
     let last = reshard.progress_until(|progress| progress["state"] == "done")?;
     ensure!(last["shards"] == 2, "the reshard ended with {last}");
-    println!("redis: a reshard waits for a dead member, and goes on with reshard-waits-for=quorum");
+    println!("redis: a reshard waits for a dead member, and goes on when it is back");
     reshard.finish()
 }
 

@@ -37,7 +37,7 @@ pub(super) async fn hello(session: &mut Session, args: &[&[u8]], out: &mut Outpu
     (session.out.is_resp3, out.is_resp3) = (is_resp3, is_resp3);
     greeting::describe_server(
         out,
-        session.hub.redis_version(),
+        redis_machine::limits::VERSION,
         session.client.id,
         session.mode(),
         if session.hub.is_replaced() { "replica" } else { "master" },

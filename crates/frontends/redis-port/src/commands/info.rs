@@ -119,7 +119,7 @@ impl Page<'_> {
 fn server(page: &mut Page<'_>) {
     let (hub, member) = (page.hub, NodeId(page.hub.origin.member));
     let uptime = hub.started.elapsed().as_secs();
-    page.add("redis_version", hub.redis_version());
+    page.add("redis_version", redis_machine::limits::VERSION);
     page.add("althing_version", env!("CARGO_PKG_VERSION"));
     page.add("redis_mode", page.session.mode());
     page.add("os", std::env::consts::OS);

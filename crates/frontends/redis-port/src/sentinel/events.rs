@@ -4,9 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use node::Feature;
-use redis_machine::{Batch, Request};
-use redis_store::Mode;
 use sim_hooks::reached;
 use tokio::time::{Instant, sleep};
 use types::NodeId;
@@ -31,8 +28,6 @@ const SWITCH_MASTER: &str = "+switch-master";
 pub(crate) struct Event {
     pub(super) channel: &'static str,
     pub(super) message: String,
-    /// Whether the subscribers on the keyspace's port get it through the log instead.
-    is_in_log: bool,
 }
 
 /// What a member has last announced.
@@ -57,39 +52,26 @@ pub(crate) async fn watch(hub: Arc<Hub>) {
         if leader != announced_leader || announced_at.elapsed() >= REPLICAS_INTERVAL {
             announced_leader = leader;
             announced_at = Instant::now();
-            announce(&hub).await;
+            announce(&hub);
         }
         sleep(INTERVAL).await;
     }
 }
 
 /// Mails what has changed to the subscribers of this member.
-pub(crate) async fn announce(hub: &Hub) {
-    let (events, leads) = {
-        let mut announced = lock(&hub.sentinel_view);
-        announced.take_if(|_| hub.shards().count() > 1);
-        let Some(mut view) = View::of(hub) else { return };
-        let since = |member| announced.as_ref().and_then(|old| old.down_since.get(&member).copied());
-        let down = view.replicas.iter().filter(|it| it.is_down).filter_map(|it| it.member);
-        view.down_since = down.map(|member| (member, since(member).unwrap_or_else(Instant::now))).collect();
-        let Some(old) = announced.replace(view.clone()) else { return };
-        let mut events = old.events_until(&view, &hub.name);
-        // The members of release 0.6 rely on the leader's message.
-        let uses_log = !hub.host.has(Feature::SentinelEvents) && view.master.member.is_some();
-        events.iter_mut().for_each(|event| event.is_in_log = uses_log && event.channel == SWITCH_MASTER);
-        let events: Arc<[Event]> = events.into();
-        if !events.is_empty() {
-            let clients = hub.clients();
-            let subscribers = clients.iter().filter(|client| client.profile().is_subscriber());
-            subscribers.for_each(|client| client.send(Mail::Sentinel(events.clone())));
-        }
-        (events, view.master.member == Some(hub.member()))
-    };
-    if let Some(event) = events.iter().find(|event| event.is_in_log && leads) {
-        let shards = hub.shards();
-        let mut batch = Batch { client: hub.own_id(), shard: shards.layout.position(0), ..Batch::default() };
-        batch.commands.push(&[b"publish", event.channel.as_bytes(), event.message.as_bytes()]);
-        shards.link(0).run(&mut Request::Batch(batch), Mode::Log).await.ok(); // clients also ask when they reconnect
+pub(crate) fn announce(hub: &Hub) {
+    let mut announced = lock(&hub.sentinel_view);
+    announced.take_if(|_| hub.shards().count() > 1);
+    let Some(mut view) = View::of(hub) else { return };
+    let since = |member| announced.as_ref().and_then(|old| old.down_since.get(&member).copied());
+    let down = view.replicas.iter().filter(|it| it.is_down).filter_map(|it| it.member);
+    view.down_since = down.map(|member| (member, since(member).unwrap_or_else(Instant::now))).collect();
+    let Some(old) = announced.replace(view.clone()) else { return };
+    let events: Arc<[Event]> = old.events_until(&view, &hub.name).into();
+    if !events.is_empty() {
+        let clients = hub.clients();
+        let subscribers = clients.iter().filter(|client| client.profile().is_subscriber());
+        subscribers.for_each(|client| client.send(Mail::Sentinel(events.clone())));
     }
 }
 
@@ -111,7 +93,7 @@ pub(crate) async fn deliver(session: &mut Session, events: &[Event]) {
             // Some clients subscribe to `*` at their Sentinels. Unless they have a port for that, it is this one.
             let lacks_own_port =
                 session.hub.endpoints_of(&format!("{}{SENTINEL_SUFFIX}", session.hub.name)).is_empty();
-            for event in events.iter().filter(|event| !event.is_in_log) {
+            for event in events {
                 let has_any_pattern = lacks_own_port && event.channel == SWITCH_MASTER;
                 Subscriptions::to_events_among(&summary.subscriptions, has_any_pattern)
                     .write_message(event, &mut session.out);
@@ -133,7 +115,7 @@ impl View {
 
     fn events_until(&self, new: &View, name: &str) -> Vec<Event> {
         let mut events = Vec::new();
-        let mut add = |channel, message| events.push(Event { channel, message, is_in_log: false });
+        let mut add = |channel, message| events.push(Event { channel, message });
         let old_master = format!("{name} {} {}", self.master.host, self.master.port);
         let new_master = format!("{} {}", new.master.host, new.master.port);
         let has_switched = !self.master.is_same(&new.master);
@@ -163,7 +145,7 @@ impl View {
 #[cfg(test)]
 impl Event {
     pub(super) fn on(channel: &'static str) -> Event {
-        Event { channel, message: "news".to_owned(), is_in_log: false }
+        Event { channel, message: "news".to_owned() }
     }
 }
 

@@ -147,7 +147,7 @@ async fn release(hub: &Hub, old: NodeId, successor: Option<NodeId>) -> bool {
         }
         // It may wake with replies in hand. A client that had left would lose a popped job, or repeat a write that has run.
         Err(CallError::NotSent(Cause::TimedOut) | CallError::Unknown(Cause::TimedOut)) => return false,
-        // It has ended, or is of an earlier release.
+        // It has ended.
         Err(_) => return true,
     }
     if !has_listeners(hub) {

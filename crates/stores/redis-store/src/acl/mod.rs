@@ -9,13 +9,12 @@
 //!
 //! Not here: hashing and proposing (`redis-port`), and checking commands (`redis-machine`).
 
-mod legacy;
 mod login;
 mod pattern;
 mod permissions;
+mod plain_role;
 mod rule;
 
-pub use legacy::AclUser;
 pub use login::{AclLogin, AclPassword};
 pub use permissions::AclPermissions;
 pub use rule::{AclError, AclRule, NamedPassword};

@@ -42,8 +42,4 @@ impl Pattern {
         let is_range = !glob.is_empty() && !text.contains(['*', '?', '[', '\\']);
         is_range.then(|| Pattern { text: text.to_owned(), is_prefix: text != glob })
     }
-
-    pub(super) fn covers(&self, other: &Pattern) -> bool {
-        self == other || (self.is_prefix && other.text.starts_with(&self.text))
-    }
 }

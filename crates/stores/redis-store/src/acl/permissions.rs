@@ -8,8 +8,8 @@ use etcd_machine::{COMMAND_PREFIX, Grant, Permission, PermissionKind, Scope};
 use redis_machine::{Spec, table};
 use service_kit::KeyspaceRights;
 
-use super::legacy::AclUser;
 use super::pattern::Pattern;
+use super::plain_role;
 use super::rule::{AclError, AclRule};
 use crate::rights::refusal_of;
 
@@ -56,7 +56,7 @@ impl AclPermissions {
     /// The rules that come closest to a role without any, and open no further channel or flush.
     fn of_plain_role(keyspace: &str, grants: &[Grant]) -> Option<AclPermissions> {
         let mut permissions = AclPermissions::default();
-        for rule in AclUser::of_grants(keyspace, grants, false)?.rules() {
+        for rule in plain_role::rules_of(keyspace, grants)? {
             permissions.restore(&rule)?;
         }
         let keys = permissions.keys.clone();
@@ -267,25 +267,21 @@ mod tests {
     }
 
     #[test]
-    fn a_role_of_version_3_gains_no_flush_and_no_administration() {
-        let mut user = AclUser::default();
-        user.change_exactly(&["~app:*", "&app:*", "+@all", "-@admin"]).unwrap();
-        let rules = AclPermissions::of_grants("k", &user.grants("k")).unwrap().rules();
-        for rule in ["~app:*", "&app:*", "+@all", "-flushall", "-function|load", "-acl|setuser"] {
+    fn a_plain_role_keeps_its_denials_and_gains_no_flush_and_no_administration() {
+        let denial = |rule| grant(Scope::DeniedCommands(Some("k".to_owned())), rule, "");
+        let keys = grant(Scope::Keyspace("k".to_owned()), "app:", "app;");
+        let grants = [keys, denial("hash"), denial("command:get")];
+        let rules = AclPermissions::of_grants("k", &grants).unwrap().rules();
+        for rule in
+            ["~app:*", "&app:*", "+@all", "-@hash", "-get", "-flushall", "-function|load", "-acl|setuser"]
+        {
             assert!(rules.iter().any(|own| own == rule), "{rule} is not among {rules:?}");
         }
+        assert_eq!(AclPermissions::of_grants("other", &grants), None);
     }
 
     #[test]
     fn a_plain_role_may_replicate_after_a_new_password_only_if_it_could_before() {
-        let grant = |scope, key: &'static str, range_end: &'static str| Grant {
-            scope,
-            permission: Permission {
-                kind: PermissionKind::ReadWrite,
-                key: key.into(),
-                range_end: range_end.into(),
-            },
-        };
         let keys = |start, end| grant(Scope::Keyspace("k".to_owned()), start, end);
         let denial = grant(Scope::DeniedCommands(Some("k".to_owned())), "dangerous", "");
         for (grants, expected) in [
@@ -312,6 +308,11 @@ mod tests {
         grants.push(Grant { scope: Scope::DeniedCommands(Some("k".to_owned())), permission });
         let rules = AclPermissions::of_grants("k", &grants).unwrap().rules();
         assert_eq!(rules[..3], ["+@all", "-@admin", "-script|flush"]);
+    }
+
+    fn grant(scope: Scope, key: &'static str, range_end: &'static str) -> Grant {
+        let kind = PermissionKind::ReadWrite;
+        Grant { scope, permission: Permission { kind, key: key.into(), range_end: range_end.into() } }
     }
 
     fn after(permissions: AclPermissions, rules: &str) -> AclPermissions {

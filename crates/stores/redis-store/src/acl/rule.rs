@@ -215,7 +215,7 @@ fn has_subcommands(command: &str) -> bool {
 }
 
 /// Whether Redis 7.4 has this command, and Althing does not.
-pub(super) fn is_absent_command(name: &str) -> bool {
+fn is_absent_command(name: &str) -> bool {
     ABSENT_COMMANDS.split(' ').any(|absent| absent == name)
 }
 

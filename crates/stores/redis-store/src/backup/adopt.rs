@@ -6,7 +6,6 @@ use etcd_machine::{AclAccount, AclChange, AuthChange, AuthError, Caller, Command
 use futures_util::future::BoxFuture;
 use redis_machine::{Import, Setting, Settings};
 use service_kit::{ApiError, StoreError};
-use state_machine::Feature;
 
 use super::RdbKeyspace;
 use crate::acl::{AclLogin, AclPassword, AclPermissions, AclRule};
@@ -50,9 +49,6 @@ impl RdbKeyspace<'_> {
         rules: &'a [String],
     ) -> BoxFuture<'a, Result<bool, ApiError>> {
         Box::pin(async move {
-            if !self.host.has(Feature::AclUsers) {
-                return Err(ApiError::conflict("importing users needs `althing upgrade finalize` first"));
-            }
             let name = format!("{name}@{}", self.keyspace.name);
             let rules = AclRule::parse_all(&Vec::from_iter(rules.iter().map(String::as_str)))
                 .map_err(ApiError::invalid)?;

@@ -11,7 +11,6 @@ use redis_machine::{Batch, DbKey, DumpedKey, Request, slot_of};
 use rpc::{Codec, Method};
 use service_kit::{ApiError, Host};
 use sim_hooks::planted;
-use state_machine::Feature;
 use types::{NodeId, Wire};
 
 use super::RdbKeyspace;
@@ -72,9 +71,6 @@ impl RdbKeyspace<'_> {
     /// A shard refuses, or does not answer.
     pub fn change_fallback<'a>(&'a self, step: &'a Step) -> BoxFuture<'a, Result<Record, ApiError>> {
         Box::pin(async move {
-            if !self.host.has(Feature::RedisFallback) {
-                return Err(ApiError::conflict("a fallback needs `althing upgrade finalize` first"));
-            }
             if self.layout.reshard.is_some() && matches!(step, Step::Fence { .. } | Step::Seal(_)) {
                 return Err(ApiError::conflict("the keyspace is being resharded"));
             }

@@ -5,32 +5,18 @@ use redis_machine::follow::{Change, Position, Report, Step};
 use redis_machine::reshard::Layout;
 use redis_machine::{Commands, Request, Route, excerpt, flag, slot_of, table};
 use service_kit::ApiError;
-use state_machine::Feature;
 use types::Wire;
 
 use super::RdbKeyspace;
 use crate::shard::Mode;
 
 impl RdbKeyspace<'_> {
-    /// Whether a copy can be made equal to its source.
-    pub fn has_exact_imports(&self) -> bool {
-        self.host.has(Feature::ExactImports)
-    }
-
     /// Takes a step in every shard. Returns the positions that all of them have reached; `None` unless all follow.
     ///
     /// # Errors
     /// A change cannot be applied, or a shard does not answer.
     pub fn follow<'a>(&'a self, step: &'a Step) -> BoxFuture<'a, Result<Option<Vec<Position>>, ApiError>> {
         Box::pin(async move {
-            let needed = if matches!(step, Step::Adjust(_) | Step::CheckRoom) {
-                Feature::ExactImports
-            } else {
-                Feature::CurrentRedisCommands
-            };
-            if !self.host.has(needed) {
-                return Err(ApiError::conflict("following a Redis needs `althing upgrade finalize` first"));
-            }
             if self.layout.reshard.is_some() {
                 return Err(ApiError::conflict("the keyspace is being resharded"));
             }

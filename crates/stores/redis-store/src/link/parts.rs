@@ -1,10 +1,7 @@
 //! Logs a command or transaction in parts, so that no entry is too large to replicate or holds up other writes on its way.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use node::Feature;
 use redis_machine::args::is;
 use redis_machine::limits::ENTRY_BYTES_MAX;
 use redis_machine::limits::parts::{Assembled, INTERRUPTED, Part, Stretch, check_step, stretches};
@@ -24,15 +21,10 @@ knob! {
 /// A step has no effect if its parts were dropped, or its script has lost the hold on the shard. It is sent this often.
 const ATTEMPTS_MAX: usize = 3;
 
-/// A shard follows the cluster's version after a moment.
-const RAISE_PAUSE: Duration = Duration::from_secs(2);
-
 /// How the parts of a step have fared.
 enum Upload {
     Complete,
     Refused(Error),
-    /// The shard has not reached the cluster's version yet.
-    Unsupported,
 }
 
 impl Link {
@@ -45,7 +37,7 @@ impl Link {
     #[cold]
     fn takes_parts(&self, batch: &Batch, mode: Mode) -> bool {
         // The machine keeps parts by their connection, and what the member sends itself has none.
-        if batch.client.number == 0 || !self.keyspaces.has(Feature::LargeRedisRequests) {
+        if batch.client.number == 0 {
             return false;
         }
         // Reads, messages and a mirror's refusals need no entry, but may be forwarded in one frame.
@@ -96,10 +88,6 @@ impl Link {
             match self.upload(caller, upload, step.as_bytes()).await? {
                 Upload::Complete => {}
                 Upload::Refused(error) => return self.refuse(caller, step, &error).await,
-                Upload::Unsupported => {
-                    tokio::time::sleep(RAISE_PAUSE).await;
-                    continue;
-                }
             }
             let assembled = Assembled {
                 batch: caller.clone(),
@@ -133,7 +121,7 @@ impl Link {
                 result => result?,
             };
             if outcome.refusal.is_some() {
-                return Ok(Upload::Unsupported);
+                return Ok(Upload::Refused(INTERRUPTED));
             }
             if !outcome.replies.is_empty() {
                 return Ok(Upload::Refused(Error(

@@ -1,4 +1,4 @@
-//! What a port reads from a shard besides commands and summaries. These calls need no session, and a host of release 0.6 declines them.
+//! What a port reads from a shard besides commands and summaries. These calls need no session.
 
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ impl CountSubscribers {
 
 impl Link {
     /// [`StateGuard::count_subscribers`](redis_machine::StateGuard::count_subscribers), with every subscription that was confirmed
-    /// before this call. `None` if the shard's host cannot count by member.
+    /// before this call.
     ///
     /// # Errors
     /// The shard is not available.
@@ -61,11 +61,11 @@ impl Link {
         &self,
         command: Commands,
         left_out: Vec<u64>,
-    ) -> BoxFuture<'_, Result<Option<Bytes>, RunError>> {
+    ) -> BoxFuture<'_, Result<Bytes, RunError>> {
         let query = CountSubscribers { group: self.group, command, left_out };
         Box::pin(async move {
             match self.replica().await? {
-                Replica::Local(shard) => query.run(&shard).await.map(Some),
+                Replica::Local(shard) => query.run(&shard).await,
                 Replica::Remote(remote) => remote.query(&COUNT_SUBSCRIBERS, &query).await,
             }
         })
@@ -79,10 +79,7 @@ impl Link {
         Box::pin(async move {
             match self.replica().await? {
                 Replica::Local(shard) => Ok(shard.inspect(|state| state.fallback().clone()).await),
-                Replica::Remote(remote) => match remote.query(&FALLBACK_RECORD, &self.group).await? {
-                    Some(record) => Ok(Arc::new(record)),
-                    None => Err(RunError::Unavailable("the shard's host runs an older release".to_owned())),
-                },
+                Replica::Remote(remote) => remote.query(&FALLBACK_RECORD, &self.group).await.map(Arc::new),
             }
         })
     }

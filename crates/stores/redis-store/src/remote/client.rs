@@ -159,13 +159,10 @@ impl Remote {
         self.call(Operation::Summarise(client), CALL_TIMEOUT).await
     }
 
-    /// Calls a method that only reads. `None` if the host lacks it. A failure leaves the session open.
-    pub(crate) async fn query<Q, R>(&self, method: &Method<Q, R>, query: &Q) -> Result<Option<R>, RunError> {
-        match self.rpc.call(self.member, method, query, POLL_TIMEOUT).await {
-            Ok(answer) => Ok(Some(answer)),
-            Err(rpc::CallError::NotSent(Cause::Declined)) => Ok(None),
-            Err(error) => Err(RunError::Unavailable(error.to_string())),
-        }
+    /// Calls a method that only reads. A failure leaves the session open.
+    pub(crate) async fn query<Q, R>(&self, method: &Method<Q, R>, query: &Q) -> Result<R, RunError> {
+        let answer = self.rpc.call(self.member, method, query, POLL_TIMEOUT).await;
+        answer.map_err(|error| RunError::Unavailable(error.to_string()))
     }
 
     /// Returns the slots that the export covers, and the number of its download.

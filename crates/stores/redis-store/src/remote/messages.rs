@@ -80,7 +80,7 @@ pub(super) struct Ran {
     pub(super) outcome: Outcome,
     /// How many events the session had by then. They must be delivered before the outcome.
     pub(super) events_before: u64,
-    /// Whether the keys that scripts read follow, which members of earlier versions cannot decode.
+    /// Whether the keys that scripts read follow. Only a session with client tracking needs them.
     pub(super) has_script_reads: bool,
 }
 

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use keyspaces::Keyspaces;
-use node::Feature;
 use redis_machine::Request;
 use rpc::{Declined, Registration};
 use service_kit::Host;
@@ -26,9 +25,6 @@ use crate::admission::admit_forwarded;
 use crate::layout::Replicas;
 use crate::pieces::{PIECE_BYTES, Pieces};
 use crate::shard::{RunError, Shard, unix_ms};
-
-/// Below cluster version 2, answers travel without flow control. A longer one is fetched, so that the member decides how many are under way.
-const LEGACY_INLINE_BYTES_MAX: usize = 16 << 10;
 
 const DRAIN_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -137,10 +133,10 @@ impl Server {
                     _ => trace_spans::Span::default(),
                 };
                 let outcome = span.scope(std::pin::pin!(session.shard.run(&mut request, mode))).await;
-                let has_script_reads =
-                    wants_changes && session.shard.node().version().has(Feature::Redis74Results);
                 let events_before = session.event_count();
-                outcome.map(|outcome| Ran { outcome, events_before, has_script_reads }.into_bytes())
+                outcome.map(|outcome| {
+                    Ran { outcome, events_before, has_script_reads: wants_changes }.into_bytes()
+                })
             }
             Operation::Export(scope) => {
                 let exported = Pieces::export(&session.shard, &scope).await;
@@ -149,9 +145,7 @@ impl Server {
                 })
             }
         };
-        let inline_bytes_max =
-            if self.keyspaces.rpc().is_enabled() { PIECE_BYTES.get() } else { LEGACY_INLINE_BYTES_MAX };
-        Some(wrap(&session, body, inline_bytes_max))
+        Some(wrap(&session, body))
     }
 
     async fn open(&self, open: Open, wants_changes: bool) -> Option<Answer> {
@@ -174,9 +168,9 @@ impl Server {
     }
 }
 
-fn wrap(session: &Session, body: Result<Bytes, RunError>, inline_bytes_max: usize) -> Answer {
+fn wrap(session: &Session, body: Result<Bytes, RunError>) -> Answer {
     match body {
-        Ok(body) if body.len() > inline_bytes_max => Answer::Large {
+        Ok(body) if body.len() > PIECE_BYTES.get() => Answer::Large {
             len: body.len() as u64,
             download: session.offer(Pieces::of(body), Some(Instant::now())),
         },

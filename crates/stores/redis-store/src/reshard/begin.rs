@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::BoxFuture;
-use keyspaces::{Catalog, DEFAULT, Feature, Keyspace, KeyspaceError, Keyspaces};
+use keyspaces::{Catalog, DEFAULT, Keyspace, KeyspaceError, Keyspaces};
 use redis_machine::reshard::Layout;
 use service_kit::Host;
 use types::Wire;
@@ -95,7 +95,7 @@ pub fn begin_reshard<'a>(
                 None => catalog.clone(),
             };
             // With one shard, both scopes mean the same.
-            let grown = match layout.map.shard_count() == 1 && keyspaces.has(Feature::ElasticShards) {
+            let grown = match layout.map.shard_count() == 1 {
                 true => grown.with_default_option(name, RedisModel::MAXMEMORY_SCOPE_OPTION, "keyspace")?,
                 false => grown,
             };
@@ -121,7 +121,6 @@ pub fn cancel_reshard<'a>(
 ) -> BoxFuture<'a, Result<Layout, ReshardError>> {
     Box::pin(async move {
         current_layout(keyspaces, name).await?;
-        keyspaces.require_feature(Feature::ReplicaRepair).await?;
         let running =
             |catalog: &Catalog| layout_of(catalog.keyspace(name)?).filter(|it| it.reshard.is_some());
         let cancel = |catalog: &Catalog, _: &[_]| {

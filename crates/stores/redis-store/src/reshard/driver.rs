@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
-use keyspaces::{Catalog, CatalogError, Feature, GroupId, Keyspace, Keyspaces};
+use keyspaces::{Catalog, CatalogError, GroupId, Keyspace, Keyspaces};
 use redis_machine::Request;
 use redis_machine::reshard::{
     Cancellation, Layout, MoveLimits, Mover, Report, Side, SlotSet, Step, Transfer,
@@ -20,7 +20,6 @@ use super::replicas::Logs;
 use super::steps::{SHARDS_AT_ONCE, ShardError, check_owners, report_of, send};
 use crate::layout::{Replicas, layout_of};
 use crate::link::Link;
-use crate::model::RedisModel;
 use crate::shard::{Mode, Shard};
 
 /// The most slots that are frozen at a time.
@@ -235,7 +234,7 @@ impl Driver {
         }
         let limits = MoveLimits { slots: ATTEMPT_SLOTS_MAX, bytes: ATTEMPT_BYTES_MAX.get() };
         let mut mover = Mover::new(self.epoch, transfer, limits);
-        if self.is_repairable(keyspace) && source.node().version().has(Feature::RepairableReshards) {
+        if is_repairable(keyspace) {
             mover = mover.surrendering();
         }
         let both = [transfer.source, transfer.target].map(|shard| keyspace.groups[shard].id);
@@ -311,14 +310,6 @@ impl Driver {
         self.record(None, &end).await
     }
 
-    /// Whether a quorum repair must be able to go on with the reshard, from any of the keyspace's replicas.
-    fn is_repairable(&self, keyspace: &Keyspace) -> bool {
-        let waits_for = keyspace.options.get(RedisModel::RESHARD_WAITS_FOR_OPTION);
-        self.keyspaces.has(Feature::RepairableReshards)
-            && !keyspace.is_memory_only()
-            && waits_for.is_none_or(|replicas| replicas == "all")
-    }
-
     /// Waits until the replicas that `choose` picks have logged all that is committed. No client may be waiting for the next step.
     async fn await_replicas(
         &self,
@@ -326,7 +317,7 @@ impl Driver {
         choose: impl Fn(&Catalog) -> Logs,
     ) -> Result<(), Obstacle> {
         let started = Instant::now();
-        while self.is_repairable(keyspace) {
+        while is_repairable(keyspace) {
             // They are chosen anew, because a member may be removed meanwhile.
             match choose(&self.keyspaces.catalog()).confirm(&self.host, CONFIRM_WAIT).await {
                 Ok(()) => break,
@@ -340,7 +331,7 @@ impl Driver {
     /// The same for a step that must not wait for a member that is down. Without that member no key is lost, but a repair from it
     /// may leave the reshard stuck.
     async fn await_replicas_briefly(&self, keyspace: &Keyspace, choose: impl Fn(&Catalog) -> Logs) {
-        if self.is_repairable(keyspace) {
+        if is_repairable(keyspace) {
             let logs = choose(&self.keyspaces.catalog());
             tokio::time::timeout(BRIEF_CONFIRM_WAIT, logs.confirm(&self.host, BRIEF_CONFIRM_WAIT)).await.ok();
         }
@@ -399,6 +390,11 @@ async fn send_to_all(links: &[Link], step: &Step) -> Result<Vec<Report>, ShardEr
         reports.extend(try_join_all(Vec::from_iter(sends)).await?);
     }
     Ok(reports)
+}
+
+/// Whether a quorum repair must be able to go on with the reshard, from any of the keyspace's replicas.
+fn is_repairable(keyspace: &Keyspace) -> bool {
+    !keyspace.is_memory_only()
 }
 
 fn awaits_fence(layout: &Layout) -> bool {

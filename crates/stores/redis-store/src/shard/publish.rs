@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use keyspaces::{GroupId, Keyspaces};
-use node::Feature;
 use redis_machine::{Batch, Origin, Outcome, Publication, Request, StateGuard};
 use rpc::{CallError, Codec, Declined, Method};
 use service_kit::Host;
@@ -123,8 +122,7 @@ impl Shard {
     pub(super) async fn publish(&self, batch: &Batch) -> Option<Result<Outcome, RunError>> {
         let (node, (keyspaces, group)) = (self.node(), self.0.publisher.route.get()?);
         let (keyspaces, leader) = (keyspaces.upgrade()?, node.leader()?);
-        let is_possible = keyspaces.has(Feature::MemoryOnlyKeyspaces) && !node.is_read_only();
-        if !is_possible || batch.commands.size() > BYTES_MAX {
+        if node.is_read_only() || batch.commands.size() > BYTES_MAX {
             return None;
         }
         let answer = if leader == node.id() {

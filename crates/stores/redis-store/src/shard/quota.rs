@@ -58,11 +58,7 @@ impl Shard {
     pub(super) fn bytes_max(&self) -> u64 {
         let Shared { quota, account, .. } = &*self.0;
         let equal_part = quota.equal_part();
-        let limits = Limits {
-            quota: if self.shares_quota() { quota.unused_by_others() } else { equal_part },
-            equal_part,
-            allowance: account.bytes_max(),
-        };
+        let limits = Limits { quota: quota.unused_by_others(), equal_part, allowance: account.bytes_max() };
         if account.evicts() { limits.of_cache(self.reader().used_memory()) } else { limits.lowest() }
     }
 

@@ -4,7 +4,6 @@
 //! or changed, so the right to run `ACL SETUSER` reaches no further.
 
 mod change;
-mod legacy;
 
 use std::sync::atomic::Ordering;
 
@@ -52,10 +51,7 @@ pub(super) async fn run(
             let name = users.full_name(args[0])?;
             let rules = args[1..].iter().map(|rule| str::from_utf8(rule).map_err(|_| Error::SYNTAX));
             let rules = rules.collect::<Result<Vec<_>>>()?;
-            match users.is_upgraded() {
-                true => users.set(&name, &rules).await?,
-                false => users.legacy_set(&name, &rules).await?,
-            }
+            users.set(&name, &rules).await?;
             out.ok();
         }
         "deluser" => out.count(users.delete(args).await?),
@@ -177,11 +173,6 @@ impl Users<'_> {
         self.session.hub.host.users().accounts()
     }
 
-    /// Whether the cluster stores rules as they are.
-    fn is_upgraded(&self) -> bool {
-        self.session.hub.host.has(node::Feature::AclUsers)
-    }
-
     fn read(&self, name: &str) -> Result<Stored> {
         let user = self.table().user(name).map_err(unavailable)?;
         if user.iter().flat_map(|user| &user.roles).any(|role| role != name) {
@@ -202,10 +193,7 @@ impl Users<'_> {
             return Ok(None);
         }
         let stored = self.read(name)?;
-        let rules = match self.is_upgraded() {
-            true => self.permissions(name, &stored)?.rules(),
-            false => self.legacy_user(name, &stored)?.rules(),
-        };
+        let rules = self.permissions(name, &stored)?.rules();
         Ok(Some(Description { flag: if stored.is_on() { "on" } else { "off" }, rules }))
     }
 
@@ -266,10 +254,7 @@ impl Users<'_> {
         // The client's own user goes last, since it needs its rights for the others.
         deleted.cold_sort_by_key(|name| **name == *self.session.login.user());
         for name in &deleted {
-            match self.is_upgraded() {
-                true => self.delete_one(name).await?,
-                false => self.legacy_delete(name).await?,
-            }
+            self.delete_one(name).await?;
         }
         self.publish().await;
         for client in self.session.hub.clients() {
@@ -292,7 +277,7 @@ impl Users<'_> {
 }
 
 impl Stored {
-    /// Before `Feature::AclUsers`, `off` was stored as having nothing to log in with.
+    /// A user that `ACL SETUSER` has not stored is off if it has nothing to log in with.
     fn is_on(&self) -> bool {
         self.user.as_ref().is_some_and(|user| match user.acl {
             Some(acl) => !acl.is_disabled,
