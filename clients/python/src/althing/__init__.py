@@ -3,6 +3,7 @@
 See also `althing.aio`, `althing.django` and `althing.fastapi`.
 """
 
+from . import _alembic
 from ._client import Client
 from ._errors import (
     Aborted,
@@ -53,3 +54,5 @@ __all__ = [
     "transact",
     "transaction",
 ]
+
+_alembic.setup_without_plugins()
