@@ -8,10 +8,11 @@
 //! ```
 //!
 //! Only outside the log can a write still be dropped, so the log is kept short. Each replica has a [`WriteQueue`] for its own clients.
-//! [`Turns`] tells it which member may begin the next script.
+//! [`Turns`] tells it which member may begin the next script. The writes wait in a [`WaitQueue`], as all other requests of a member do.
 //!
 //! Invariants:
 //!   PatientIsServed  a write leaves the queue only for the log, at its own deadline, or because its client has left
+//!   ArrivalOrder     a flow is served in the order of arrival, unless a client has just left
 //!   OldestAdvances   newer writes of its flow overtake a write only while other clients give up, and only for a bounded time
 //!   LeftIsNotBegun   a write whose client has left is never admitted
 //!   LogStaysShort    while an entry is late, only a few writes are admitted for each pass through the unapplied entries
@@ -20,18 +21,17 @@
 //!
 //! Not here: clocks, the log, and what a write is (`node`).
 
-mod flows;
-mod order;
 mod planted;
 mod queue;
 #[cfg(test)]
 mod tests;
 mod turns;
+mod wait_queue;
 mod windows;
 
-pub use order::Order;
 #[cfg(development)]
 pub use planted::Planted;
 pub use queue::{Arrival, Client, Log, Pass, Verdict, WriteQueue};
 pub use turns::{Effect, Hold, Member, Turns};
+pub use wait_queue::{Place, WaitQueue, Waiter};
 pub use windows::LARGE_BYTES;

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use types::{Time, planted};
 
-use crate::flows::{End, Flow, Flows, Waiting};
-use crate::order::Order;
 use crate::planted::Bugs;
 use crate::turns::Hold;
+use crate::wait_queue::{Exit, WaitQueue, Waiter};
 use crate::windows::{ByteWindow, LARGE_BYTES, REQUESTS_MIN, RequestWindow};
 
-/// How often all waiting writes are looked at.
-const SWEEP_INTERVAL: Duration = Duration::from_millis(50);
+/// Further flows share one. Otherwise a flood in which each write is of its own kind would get a turn for each write.
+const FLOWS_MAX: usize = 32;
+const SHARED_KIND: u64 = u64::MAX;
 
 /// The windows are forgotten when no write has waited, and nothing has been late or held, for this long.
 const CALM_FOR: Duration = Duration::from_secs(1);
@@ -74,12 +74,35 @@ pub enum Verdict<W> {
     Dropped(W),
 }
 
+#[derive(Debug)]
+struct Waiting<W> {
+    arrival: Arrival,
+    write: W,
+}
+
+impl<W: Client> Waiter for Waiting<W> {
+    fn has_left(&self) -> bool {
+        self.write.has_left()
+    }
+
+    fn deadline(&self) -> Time {
+        self.arrival.deadline
+    }
+}
+
+/// Large writes and scripts wait for more than others do, so they are never in front of others in one flow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Flow {
+    kind: u64,
+    is_large: bool,
+    may_hold: bool,
+}
+
 /// The writes of one replica's clients that wait for its log.
 #[derive(Debug)]
 pub struct WriteQueue<W> {
     lag_max: Duration,
-    flows: Flows<W>,
-    order: Order,
+    waiting: WaitQueue<Waiting<W>, Flow>,
     /// `None` until an entry is late.
     requests: Option<RequestWindow>,
     /// How many of the requests in flight have waited here.
@@ -92,7 +115,6 @@ pub struct WriteQueue<W> {
     held_at: Option<Time>,
     /// The last hold during which a write was sent to claim this member's turn.
     claimed_hold: Option<u64>,
-    sweep_at: Time,
     /// `None` unless the queue is engaged.
     calm_at: Option<Time>,
     bugs: Bugs,
@@ -103,8 +125,7 @@ impl<W: Client> WriteQueue<W> {
     pub fn new(lag_max: Duration) -> WriteQueue<W> {
         WriteQueue {
             lag_max,
-            flows: Flows::new(),
-            order: Order::default(),
+            waiting: WaitQueue::default(),
             requests: None,
             admitted: 0,
             bytes: ByteWindow::new(),
@@ -112,7 +133,6 @@ impl<W: Client> WriteQueue<W> {
             scripts_in_flight: 0,
             held_at: None,
             claimed_hold: None,
-            sweep_at: Time(0),
             calm_at: None,
             bugs: Bugs::default(),
         }
@@ -122,6 +142,7 @@ impl<W: Client> WriteQueue<W> {
     #[cfg(development)]
     pub fn plant(&mut self, bug: crate::Planted) {
         self.bugs.planted = Some(bug);
+        self.waiting.bugs = self.bugs;
     }
 
     /// Whether a small write may go straight to a shard that is not held. It spares the driver [`must_wait`](WriteQueue::must_wait).
@@ -136,12 +157,12 @@ impl<W: Client> WriteQueue<W> {
             || self.bytes.is_late(now, self.lag_max) || !self.bytes.fits(bytes, log.large_bytes_max);
         !self.is_open(now, log.unapplied_since)
             || log.hold != Hold::Free
-            || (self.weight(bytes) > 0 && lacks_room())
+            || (weight(bytes, self.bugs) > 0 && lacks_room())
     }
 
     /// Counts a write that enters the log without waiting.
     pub fn pass(&mut self, now: Time, bytes: u64) -> Option<Pass> {
-        let bytes = self.weight(bytes);
+        let bytes = weight(bytes, self.bugs);
         let pass = Pass { requests: 0, bytes, may_hold: false, is_probe: false, admitted_at: now };
         (bytes > 0).then(|| self.issue(pass))
     }
@@ -149,7 +170,13 @@ impl<W: Client> WriteQueue<W> {
     /// Adds a write, and engages the queue.
     pub fn push(&mut self, now: Time, arrival: Arrival, write: W) {
         self.calm_at = Some(now + CALM_FOR);
-        self.flows.push(arrival, write);
+        let mut flow =
+            Flow { kind: arrival.flow, is_large: arrival.bytes >= LARGE_BYTES, may_hold: arrival.may_hold };
+        if self.waiting.flows().all(|(other, _)| *other != flow) && self.waiting.flows().count() >= FLOWS_MAX
+        {
+            flow.kind = SHARED_KIND;
+        }
+        self.waiting.push(flow, arrival.since, Waiting { arrival, write });
     }
 
     /// A write that overtakes the queue has found no room. From now on, the work that causes such writes waits for its turn.
@@ -180,7 +207,7 @@ impl<W: Client> WriteQueue<W> {
 
     /// Decides all that can be decided now. While the queue is engaged, call it after each change of `log`, and at least every 50 ms.
     pub fn poll(&mut self, now: Time, log: &Log) -> Vec<Verdict<W>> {
-        let mut verdicts = self.sweep(now);
+        let mut verdicts = Vec::new();
         let late_since = self.late_since(now, log.unapplied_since);
         if late_since.is_some() {
             self.requests.get_or_insert_with(|| RequestWindow::new(log.in_flight));
@@ -189,27 +216,30 @@ impl<W: Client> WriteQueue<W> {
             self.requests.as_mut().map_or(usize::MAX, |it| it.limit(log.in_flight, late_since, self.lag_max));
         if let Hold::Taken { id, needs_claim } = log.hold {
             (self.held_at, self.scripts_max) = (Some(now), 1);
+            // Nothing has room, so this finds only the writes whose clients have left.
+            while let Some(exit) = self.waiting.poll(now, |_| false) {
+                verdicts.push(self.verdict(now, exit));
+            }
             while needs_claim
                 && self.claimed_hold != Some(id)
-                && let Some(position) = self.cheapest_flow()
+                && let Some(flow) = self.cheapest_flow()
+                && let Some(exit) = self.waiting.take_newest(now, &flow)
             {
-                let verdict = self.take(now, position, End::Newest).0;
-                self.claimed_hold = matches!(verdict, Verdict::Admitted(..)).then_some(id);
-                verdicts.push(verdict);
+                self.claimed_hold = matches!(exit, Exit::Served(..)).then_some(id);
+                verdicts.push(self.verdict(now, exit));
             }
         } else {
             let mut in_flight = log.in_flight;
-            while self.has_room(in_flight, limit)
-                && let Some((position, end)) = self.next(now, log)
-            {
-                let (verdict, requests) = self.take(now, position, end);
-                in_flight += requests;
-                verdicts.push(verdict);
+            while let Some(exit) = self.next(now, log, self.has_room(in_flight, limit)) {
+                if let Exit::Served(waiting, _) = &exit {
+                    in_flight += waiting.arrival.requests;
+                }
+                verdicts.push(self.verdict(now, exit));
             }
         }
         if late_since.is_some()
             || log.hold != Hold::Free
-            || !self.flows.is_empty()
+            || !self.waiting.is_empty()
             || self.bytes.is_late(now, self.lag_max)
         {
             self.calm_at = Some(now + CALM_FOR);
@@ -222,7 +252,7 @@ impl<W: Client> WriteQueue<W> {
 
     /// Removes all waiting writes.
     pub fn take_all(&mut self) -> Vec<W> {
-        self.flows.extract(|_| true).into_iter().map(|waiting| waiting.write).collect()
+        self.waiting.take_all().into_iter().map(|waiting| waiting.write).collect()
     }
 
     /// Whether writes go through the queue, and it must be polled.
@@ -233,22 +263,17 @@ impl<W: Client> WriteQueue<W> {
 
     /// How many writes wait.
     pub fn len(&self) -> usize {
-        self.flows.len()
+        self.waiting.len()
     }
 
     /// Whether no write waits.
     pub fn is_empty(&self) -> bool {
-        self.flows.is_empty()
+        self.waiting.is_empty()
     }
 
     #[inline]
     fn late_since(&self, now: Time, unapplied_since: Option<Time>) -> Option<Time> {
         unapplied_since.filter(|committed| now.since(*committed) > self.lag_max)
-    }
-
-    fn weight(&self, bytes: u64) -> u64 {
-        planted!(BytesWeighNothing in self.bugs => return 0);
-        if bytes >= LARGE_BYTES { bytes } else { 0 }
     }
 
     /// Commands that overtake the queue can fill the window for ever, as when each client that leaves causes one. So they never
@@ -257,54 +282,54 @@ impl<W: Client> WriteQueue<W> {
         in_flight < limit || self.admitted < limit.min(REQUESTS_MIN)
     }
 
-    /// The first flow whose next write has room. A flow that is passed over keeps its turn.
-    fn next(&mut self, now: Time, log: &Log) -> Option<(usize, End)> {
+    /// The next write that leaves the queue. Without a `free_place` in the window of requests, that is one whose client has left.
+    fn next(&mut self, now: Time, log: &Log, free_place: bool) -> Option<Exit<Waiting<W>>> {
+        if !free_place {
+            return self.waiting.poll(now, |_| false);
+        }
         let is_held_up =
-            |flow: &Flow<W>| !flow.key.may_hold && self.held_at.is_some_and(|at| flow.since() <= at);
+            |(flow, since): (&Flow, Time)| !flow.may_hold && self.held_at.is_some_and(|at| since <= at);
         let takes_script = log.hold == Hold::Free
             && self.scripts_in_flight < self.scripts_max
-            && !self.flows.iter().any(is_held_up);
+            && !self.waiting.flows().any(is_held_up);
         let mut lacks_bytes = false;
-        let next = self.flows.iter().enumerate().find_map(|(position, flow)| {
-            if flow.key.may_hold && !takes_script {
-                return None;
+        let exit = self.waiting.poll(now, |Waiting { arrival, .. }| {
+            if arrival.may_hold && !takes_script {
+                return false;
             }
-            let serves_oldest = self.order.serves_oldest(now, flow.since(), flow.overtaken);
-            planted!(NewestAlwaysWins in self.bugs => let serves_oldest = false);
-            let end = if serves_oldest { End::Oldest } else { End::Newest };
-            let bytes = self.weight(flow.peek(end).bytes);
+            let bytes = weight(arrival.bytes, self.bugs);
             if bytes > 0 {
                 // Once one lacks room, later ones wait too. Otherwise smaller writes could keep a very large one out for ever.
                 lacks_bytes |=
                     !self.bytes.has_room(now, bytes) || !self.bytes.fits(bytes, log.large_bytes_max);
             }
-            (bytes == 0 || !lacks_bytes).then_some((position, end))
+            bytes == 0 || !lacks_bytes
         });
         self.bytes.is_limiting = lacks_bytes;
-        next
+        exit
     }
 
     /// A claim is expected to be turned away. If it comes too late for that, a plain write does no harm by running out of turn.
     /// Among equals the last flow claims, because the claim costs a flow its place.
-    fn cheapest_flow(&self) -> Option<usize> {
-        let flows = self.flows.iter().enumerate().rev();
-        flows.min_by_key(|(_, flow)| (flow.key.may_hold, flow.key.is_large)).map(|(position, _)| position)
+    fn cheapest_flow(&self) -> Option<Flow> {
+        self.waiting.flows().rev().map(|(flow, _)| *flow).min_by_key(|flow| (flow.may_hold, flow.is_large))
     }
 
-    /// Also returns how many requests it has admitted.
-    fn take(&mut self, now: Time, position: usize, end: End) -> (Verdict<W>, usize) {
-        let waiting = self.flows.take(now, position, end);
-        if is_over(now, &waiting, self.bugs) {
-            return (self.dropped(now, waiting), 0);
-        }
+    fn verdict(&mut self, now: Time, exit: Exit<Waiting<W>>) -> Verdict<W> {
+        let waiting = match exit {
+            Exit::Served(waiting, _) => waiting,
+            Exit::Departed(waiting) => return Verdict::Dropped(waiting.write),
+        };
         let Arrival { requests, bytes, may_hold, .. } = waiting.arrival;
         if let Some(window) = &mut self.requests {
             window.add(now, requests);
         }
         let is_probe = self.bytes.is_probing(now) && self.bytes.has_room(now, bytes);
-        let pass =
-            self.issue(Pass { requests, bytes: self.weight(bytes), may_hold, is_probe, admitted_at: now });
-        (Verdict::Admitted(waiting.write, pass), requests)
+        let bytes = weight(bytes, self.bugs);
+        Verdict::Admitted(
+            waiting.write,
+            self.issue(Pass { requests, bytes, may_hold, is_probe, admitted_at: now }),
+        )
     }
 
     fn issue(&mut self, pass: Pass) -> Pass {
@@ -315,25 +340,10 @@ impl<W: Client> WriteQueue<W> {
         self.scripts_in_flight += usize::from(pass.may_hold);
         pass
     }
-
-    fn sweep(&mut self, now: Time) -> Vec<Verdict<W>> {
-        if now < self.sweep_at {
-            return Vec::new();
-        }
-        self.sweep_at = now + SWEEP_INTERVAL;
-        let bugs = self.bugs;
-        let over = self.flows.extract(|waiting| is_over(now, waiting, bugs));
-        over.into_iter().map(|waiting| self.dropped(now, waiting)).collect()
-    }
-
-    fn dropped(&mut self, now: Time, waiting: Waiting<W>) -> Verdict<W> {
-        self.order.note_departure(now, now.since(waiting.arrival.since));
-        Verdict::Dropped(waiting.write)
-    }
 }
 
-/// The only reasons for which a write is dropped (PatientIsServed).
-fn is_over(now: Time, waiting: &Waiting<impl Client>, bugs: Bugs) -> bool {
-    planted!(AbandonedIsAdmitted in bugs => return waiting.arrival.deadline <= now);
-    waiting.write.has_left() || waiting.arrival.deadline <= now
+/// What a write counts in the window of bytes.
+fn weight(bytes: u64, bugs: Bugs) -> u64 {
+    planted!(BytesWeighNothing in bugs => return 0);
+    if bytes >= LARGE_BYTES { bytes } else { 0 }
 }

@@ -5,25 +5,31 @@
 //! ```
 //!
 //! Inputs that arrive during a sync form the next batch, so the number of syncs does not grow with the load.
+//!
+//! A request that has begun makes work for every replica, and cannot be taken back. So under overload requests wait in a queue, where
+//! those whose clients have left cost nothing.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anti_entropy::{HeavyKeys, MANY_SIBLINGS, Node, Output, Request, RequestId, Ring, position_of};
+use anti_entropy::{
+    HeavyKeys, MANY_SIBLINGS, Node, Output, PENDING_REQUESTS_MAX, Request, RequestError, RequestId, Response,
+    Ring, position_of,
+};
 use crossbeam_channel::{Receiver, Sender};
 use protocol::{Dest, Lane};
 use sim_hooks::knob;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use transport::{Outbox, protocol_frame};
 use types::{NodeId, Now, Time};
+use write_queue::{WaitQueue, Waiter};
 
 use crate::deadlines::expiry_clock;
 use crate::error::Fault;
-use crate::large_reads::LargeReads;
+use crate::large_reads::{LargeReads, READS_IN_FLIGHT_MAX};
 use crate::links::{Links, PeerMessage};
 use crate::liveness::Liveness;
-use crate::queue::{Queue, Reply};
 use crate::wal::Wal;
 
 knob! {
@@ -39,6 +45,47 @@ const ADMISSION_TIME: Duration = Duration::from_millis(5);
 
 /// A batch that has run this long sends what is ready, so that answers do not wait for the large records behind them.
 const OUTPUT_DELAY_MAX: Duration = Duration::from_millis(5);
+
+/// The keyspace is congested once a request has waited this long. The ports then watch for clients that leave.
+const CONGESTED_AFTER: Duration = Duration::from_millis(50);
+
+type Reply = oneshot::Sender<Result<Response, RequestError>>;
+
+/// A client's request that the core has not begun.
+struct Queued {
+    request: Request,
+    reply: Reply,
+    /// Set for a whole read of a large key.
+    large_cost: Option<usize>,
+}
+
+/// Reads of large keys wait for more than other requests do, so they are never in front of those.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Flow {
+    Ordinary,
+    LargeReads,
+}
+
+impl Queued {
+    fn flow(&self) -> Flow {
+        if self.large_cost.is_some() { Flow::LargeReads } else { Flow::Ordinary }
+    }
+
+    /// Whether it may begin beside the requests that have.
+    fn has_room(&self, begun: usize, large_reads: &LargeReads) -> bool {
+        match self.large_cost {
+            Some(cost) => large_reads.has_room(cost),
+            // The core would refuse more. The last places are kept for large reads, which are admitted second.
+            None => begun < PENDING_REQUESTS_MAX - READS_IN_FLIGHT_MAX,
+        }
+    }
+}
+
+impl Waiter for Queued {
+    fn has_left(&self) -> bool {
+        self.reply.is_closed()
+    }
+}
 
 pub(crate) enum Input {
     Client {
@@ -75,6 +122,8 @@ pub(crate) struct Published {
     pub(crate) is_connecting: bool,
     /// Requests wait before the core begins them.
     pub(crate) is_congested: bool,
+    /// When the thread published this. It does so at least once for each tick of the core, unless its disk hangs.
+    pub(crate) at: Instant,
 }
 
 /// Both clocks of this run of the keyspace.
@@ -91,7 +140,7 @@ pub(crate) struct CoreThread {
     outbox: Outbox,
     clock: Clock,
     connecting_until: Option<Time>,
-    queue: Queue,
+    queue: WaitQueue<Queued, Flow>,
     large_reads: LargeReads,
     next_request: u64,
     /// The requests that have begun, with the positions of their keys.
@@ -131,6 +180,7 @@ impl CoreThread {
             to_copy: Vec::new(),
             is_connecting: true,
             is_congested: false,
+            at: Instant::now(),
         };
         let mut thread = CoreThread {
             core,
@@ -141,7 +191,7 @@ impl CoreThread {
             links,
             clock,
             connecting_until: Some(now + 2 * election_timeout),
-            queue: Queue::default(),
+            queue: WaitQueue::default(),
             large_reads: LargeReads::default(),
             next_request: 0,
             waiting: HashMap::new(),
@@ -173,7 +223,9 @@ impl CoreThread {
                     sent_at = self.clock.mono();
                 }
             }
-            self.admit(now)?;
+            // Each flow has its own share of the time, so that neither starves the other.
+            self.admit(now, Flow::Ordinary)?;
+            self.admit(now, Flow::LargeReads)?;
             // After the inputs, so that an answer which waited for a slow sync does not count as missing.
             self.liveness.handle_timeout(now.mono);
             self.core.handle_timeout(now)?;
@@ -186,12 +238,13 @@ impl CoreThread {
     }
 
     fn next_timeout(&self) -> Time {
-        if !self.queue.is_empty() || self.large_reads.is_ready() {
+        let now = self.clock.mono();
+        if self.queue.is_ready(now, |queued| queued.has_room(self.waiting.len(), &self.large_reads)) {
             return Time::default();
         }
         let due = self.core.next_timeout().min(self.liveness.next_timeout());
         match self.connecting_until {
-            Some(_) => due.min(self.clock.now().mono + CONNECTING_INTERVAL),
+            Some(_) => due.min(now + CONNECTING_INTERVAL),
             None => due,
         }
     }
@@ -204,23 +257,21 @@ impl CoreThread {
         self.connecting_until.take_if(|until| *until <= now.mono || self.liveness.down().is_empty());
     }
 
-    /// Each queue has its own share of the time, so that neither starves the other.
-    fn admit(&mut self, now: Now) -> Result<(), Fault> {
-        self.admit_from(now, |thread, _| thread.queue.pop(now.mono))?;
-        self.admit_from(now, |thread, id| thread.large_reads.begin(now.mono, id))
-    }
-
-    fn admit_from(
-        &mut self,
-        now: Now,
-        next: impl Fn(&mut CoreThread, RequestId) -> Option<(Request, Reply)>,
-    ) -> Result<(), Fault> {
+    fn admit(&mut self, now: Now, flow: Flow) -> Result<(), Fault> {
         let mut began = None;
         loop {
-            let id = RequestId(self.next_request);
-            let Some((request, reply)) = next(self, id) else { return Ok(()) };
+            let has_room = |queued: &Queued| {
+                queued.flow() == flow && queued.has_room(self.waiting.len(), &self.large_reads)
+            };
+            let Some((Queued { request, reply, large_cost }, _)) = self.queue.pop(now.mono, has_room) else {
+                return Ok(());
+            };
             let began = *began.get_or_insert_with(Instant::now);
+            let id = RequestId(self.next_request);
             self.next_request += 1;
+            if let Some(cost) = large_cost {
+                self.large_reads.begin(id, cost);
+            }
             self.waiting.insert(id, (position_of(&request.key), reply));
             self.core.submit(now, id, request)?;
             if began.elapsed() >= ADMISSION_TIME {
@@ -232,10 +283,10 @@ impl CoreThread {
 
     fn handle(&mut self, now: Now, input: Input) -> Result<(), Fault> {
         match input {
-            Input::Client { request, reply } if self.large_reads.includes(&request) => {
-                self.large_reads.queue.push(now.mono, request, reply);
+            Input::Client { request, reply } => {
+                let queued = Queued { large_cost: self.large_reads.cost_of(&request), request, reply };
+                self.queue.push(queued.flow(), now.mono, queued);
             }
-            Input::Client { request, reply } => self.queue.push(now.mono, request, reply),
             Input::Peer { from, message: PeerMessage::Replication(message) } => {
                 self.core.handle_message(now, from, message)?;
             }
@@ -297,7 +348,8 @@ impl CoreThread {
             joining: self.core.joining_members(),
             to_copy: self.core.members_to_copy(),
             is_connecting: self.connecting_until.is_some(),
-            is_congested: self.queue.is_standing(now) || self.large_reads.queue.is_standing(now),
+            is_congested: self.queue.flows().any(|(_, since)| now.since(since) >= CONGESTED_AFTER),
+            at: Instant::now(),
         });
         while let Some(output) = self.core.poll_output() {
             match output {

@@ -1,21 +1,20 @@
 //! Limits the reads of large keys that are in flight.
 //!
 //! Such a read is quick to begin, but every replica must load and send the whole key, also after the client has left. Without a limit this
-//! work piles up at the replicas, before the answers to all other requests. So these reads wait in a queue of their own.
+//! work piles up at the replicas, before the answers to all other requests. So these reads wait in a flow of their own.
 //!
 //! A key's cost is learned from responses, because the coordinator need not be one of its replicas.
 
 use std::collections::BTreeMap;
 
 use anti_entropy::{Request, RequestId, Response, Scope, position_of};
-use types::Time;
-
-use crate::queue::{Queue, Reply};
 
 /// A key is large from this [cost](anti_entropy::Record::read_cost) on.
 const LARGE_COST: usize = 256;
 /// The most cost in flight. A read that costs more runs alone.
 const COST_IN_FLIGHT_MAX: usize = 8192;
+/// So at most this many reads are.
+pub(crate) const READS_IN_FLIGHT_MAX: usize = COST_IN_FLIGHT_MAX / LARGE_COST;
 /// The most large keys that are remembered.
 const KEYS_MAX: usize = 16_384;
 
@@ -23,35 +22,25 @@ const KEYS_MAX: usize = 16_384;
 pub(crate) struct LargeReads {
     /// The cost of each large key, by its position.
     costs: BTreeMap<u64, usize>,
-    pub(crate) queue: Queue,
     in_flight: BTreeMap<RequestId, usize>,
-    /// The cost of the read that began last, which stands for that of the next.
-    last_cost: usize,
 }
 
 impl LargeReads {
-    pub(crate) fn includes(&self, request: &Request) -> bool {
-        request.update.is_none()
-            && request.scope == Scope::Whole
-            && self.costs.contains_key(&position_of(&request.key))
-    }
-
-    /// Whether a read waits that may begin.
-    pub(crate) fn is_ready(&self) -> bool {
-        let cost = || self.in_flight.values().sum::<usize>() + self.last_cost;
-        !self.queue.is_empty() && (self.in_flight.is_empty() || cost() <= COST_IN_FLIGHT_MAX)
-    }
-
-    /// The next read, if there is room for it. It is in flight under `id` until [`LargeReads::finish`].
-    pub(crate) fn begin(&mut self, now: Time, id: RequestId) -> Option<(Request, Reply)> {
-        if !self.is_ready() {
-            self.queue.refuse_overdue(now);
+    /// `None` unless the request reads all of a key that was last seen large.
+    pub(crate) fn cost_of(&self, request: &Request) -> Option<usize> {
+        if request.update.is_some() || request.scope != Scope::Whole {
             return None;
         }
-        let (request, reply) = self.queue.pop(now)?;
-        self.last_cost = self.costs.get(&position_of(&request.key)).copied().unwrap_or(LARGE_COST);
-        self.in_flight.insert(id, self.last_cost);
-        Some((request, reply))
+        self.costs.get(&position_of(&request.key)).copied()
+    }
+
+    pub(crate) fn has_room(&self, cost: usize) -> bool {
+        self.in_flight.is_empty() || self.in_flight.values().sum::<usize>() + cost <= COST_IN_FLIGHT_MAX
+    }
+
+    /// The read is in flight until [`LargeReads::finish`].
+    pub(crate) fn begin(&mut self, id: RequestId, cost: usize) {
+        self.in_flight.insert(id, cost);
     }
 
     /// Notes the end of any request for the key at `position`.
@@ -77,11 +66,6 @@ impl LargeReads {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
-    use anti_entropy::RequestError;
-    use tokio::sync::oneshot;
-
     use super::*;
 
     #[test]
@@ -89,35 +73,28 @@ mod tests {
         let mut reads = LargeReads::default();
         let whole = Request::read("k".into());
         reads.learn(position_of(b"k"), LARGE_COST);
-        assert!(reads.includes(&whole));
-        assert!(!reads.includes(&Request { scope: Scope::Outline, ..whole.clone() }));
-        assert!(!reads.includes(&Request::read("other".into())));
+        assert_eq!(reads.cost_of(&whole), Some(LARGE_COST));
+        assert_eq!(reads.cost_of(&Request { scope: Scope::Outline, ..whole.clone() }), None);
+        assert_eq!(reads.cost_of(&Request::read("other".into())), None);
 
         for (context, is_large) in [("", true), ("whole", false)] {
             let empty = Response { record: Default::default(), context: context.into(), changed: 0 };
             reads.finish(RequestId(1), position_of(b"k"), Some(&empty));
-            assert_eq!(reads.includes(&whole), is_large);
+            assert_eq!(reads.cost_of(&whole).is_some(), is_large);
         }
     }
 
     #[test]
-    fn a_read_waits_for_room_until_it_is_overdue() {
+    fn a_read_that_ends_makes_room_and_a_huge_one_runs_alone() {
         for (cost, room) in [(COST_IN_FLIGHT_MAX / 4, 4), (2 * COST_IN_FLIGHT_MAX, 1)] {
             let mut reads = LargeReads::default();
-            reads.learn(position_of(b"k"), cost);
-            let mut answers = Vec::new();
-            for _ in 0..10 {
-                let (reply, answer) = oneshot::channel();
-                reads.queue.push(Time(0), Request::read("k".into()), reply);
-                answers.push(answer);
+            for id in 0..room {
+                assert!(reads.has_room(cost));
+                reads.begin(RequestId(id), cost);
             }
-            assert_eq!((0..10).filter_map(|id| reads.begin(Time(0), RequestId(id))).count(), room);
-
+            assert!(!reads.has_room(cost));
             reads.finish(RequestId(0), position_of(b"k"), None);
-            assert!(reads.begin(Time(0), RequestId(10)).is_some());
-
-            assert!(reads.begin(Time(0) + Duration::from_secs(4), RequestId(11)).is_none());
-            assert_eq!(answers[9].try_recv(), Ok(Err(RequestError::Busy)));
+            assert!(reads.has_room(cost));
         }
     }
 }

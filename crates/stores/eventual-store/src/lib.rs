@@ -32,7 +32,6 @@ mod model;
 mod options;
 mod planted;
 mod questions;
-mod queue;
 mod replica;
 mod store;
 mod stores;

@@ -5,7 +5,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Duration;
 
 use anti_entropy::{Config, Member, Node, Ring};
 use keyspaces::{Catalog, GroupId, Keyspace, Keyspaces};
@@ -23,12 +22,10 @@ use crate::options::Options;
 use crate::questions::{LIST, RING_DIGEST, Respondent};
 use crate::store::{Shared, Store};
 use crate::wal::Wal;
-use crate::{directory, drain, queue};
+use crate::{directory, drain};
 
-/// Inputs that may wait for the core. Beyond them clients are refused, and peers are slowed down.
+/// Inputs that may wait for the core. Beyond them clients and peers are slowed down.
 const INPUTS_MAX: usize = 8192;
-/// The core's thread sees no input and no timer while it syncs.
-const REPLY_MARGIN: Duration = Duration::from_secs(2);
 
 knob! {
     /// A set or a hash with more bytes is stored member by member.
@@ -133,7 +130,6 @@ impl Replica {
             name: definition.keyspace.name.clone(),
             options: tokio::sync::watch::Sender::new(options),
             default_quota_bytes,
-            reply_timeout: config.request_time_max() + queue::WAIT_MAX + REPLY_MARGIN,
             cluster,
             local,
             links,

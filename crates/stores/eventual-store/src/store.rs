@@ -26,6 +26,13 @@ use crate::questions::{ANSWER_TIMEOUT, LIST, Question, Respondent};
 /// Rows of a backup that are written at the same time.
 const RESTORE_BATCH_ROWS: usize = 128;
 
+/// A request waits for as long as the core's thread works. That thread sees no input and no timer while it syncs, so only a silence
+/// longer than any request's time-outs means that its disk hangs.
+const STALL_MAX: Duration = Duration::from_secs(18);
+
+/// How often a request tries again to enter the core's full inbox.
+const INBOX_RETRY_INTERVAL: Duration = Duration::from_millis(10);
+
 pub(crate) const LISTINGS_MAX: usize = 2;
 
 /// An eventual keyspace, through this member's replica.
@@ -38,8 +45,6 @@ pub(crate) struct Shared {
     pub(crate) options: watch::Sender<Options>,
     /// For a keyspace without a quota of its own; 0 is none.
     pub(crate) default_quota_bytes: u64,
-    /// How long the core may take to answer a client's request, with the time in its queue.
-    pub(crate) reply_timeout: Duration,
     /// Group 0, for the members' names.
     pub(crate) cluster: node::Handle,
     pub(crate) local: Respondent,
@@ -147,18 +152,34 @@ impl Store {
     pub(crate) async fn submit(&self, request: Request) -> Result<Response, Error> {
         self.0.requests.add(1);
         self.0.traffic.record(&request.key);
-        let (reply, answer) = oneshot::channel();
-        self.0.local.core.try_send(Input::Client { request, reply }).map_err(|error| match error {
-            TrySendError::Full(_) => RequestError::Busy.into(),
-            TrySendError::Disconnected(_) => Error::Stopped,
-        })?;
-        // The core answers within its own time-out, unless it stops or its disk hangs.
-        let result = tokio::time::timeout(self.0.reply_timeout, answer).await.ok().and_then(Result::ok);
-        let result = result.ok_or(Error::Stopped)?;
+        let (reply, mut answer) = oneshot::channel();
+        let mut input = Input::Client { request, reply };
+        while let Err(error) = self.0.local.core.try_send(input) {
+            let TrySendError::Full(returned) = error else { return Err(Error::Stopped) };
+            if self.time_until_stalled().is_zero() {
+                return Err(RequestError::Busy.into());
+            }
+            input = returned;
+            tokio::time::sleep(INBOX_RETRY_INTERVAL).await;
+        }
+        let mut patience = STALL_MAX;
+        let result = loop {
+            if let Ok(answered) = tokio::time::timeout(patience, &mut answer).await {
+                break answered.map_err(|_| Error::Stopped)?;
+            }
+            patience = self.time_until_stalled();
+            if patience.is_zero() {
+                return Err(Error::Stopped);
+            }
+        };
         if matches!(result, Err(RequestError::Unavailable { .. } | RequestError::Unknown { .. })) {
             self.0.quorum_failures.add(1);
         }
         Ok(result?)
+    }
+
+    fn time_until_stalled(&self) -> Duration {
+        STALL_MAX.saturating_sub(self.0.published.borrow().at.elapsed())
     }
 
     pub(crate) fn is_congested(&self) -> bool {

@@ -6,34 +6,38 @@
 //!
 //! Nothing is refused. A turn ends when the work begins, so work that waits for a hung database keeps nobody out.
 
-use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use sim_hooks::reached;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 use types::Time;
 use types::sync::lock;
-use write_queue::Order;
+use write_queue::{Place, WaitQueue, Waiter};
 
-/// The new requests of one service, in the same [`Order`] as the writes before a log.
-#[derive(Debug)]
+use super::clock::Clock;
+
+/// The new requests of one service.
+#[derive(Debug, Default)]
 pub struct Intake {
-    /// Time zero of the order.
-    origin: Instant,
+    clock: Clock,
     state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    order: Order,
-    /// How many newer requests have had the turn since the oldest had it.
-    overtaken: u32,
-    last_ticket: u64,
-    /// The ticket that has the turn. Nobody waits while it is `None`.
-    holder: Option<u64>,
-    /// By ticket. Dropping a sender lets its request go on.
-    waiting: BTreeMap<u64, (Time, oneshot::Sender<()>)>,
+    queue: WaitQueue<Waiting>,
+    /// The request that has the turn. Nobody waits while it is `None`.
+    holder: Option<Place>,
+}
+
+/// Dropping it lets its request go on.
+#[derive(Debug)]
+struct Waiting(oneshot::Sender<()>);
+
+impl Waiter for Waiting {
+    fn has_left(&self) -> bool {
+        self.0.is_closed()
+    }
 }
 
 /// A request that has arrived. Dropping it without [`finish`](Ticket::finish) means that its client has left.
@@ -41,70 +45,53 @@ struct State {
 #[must_use]
 pub struct Ticket<'a> {
     intake: &'a Intake,
-    number: u64,
     since: Time,
+    /// `None` if it has not had to wait.
+    place: Option<Place>,
     is_finished: bool,
-}
-
-impl Default for Intake {
-    fn default() -> Intake {
-        Intake { origin: Instant::now(), state: Mutex::default() }
-    }
 }
 
 impl Intake {
     /// Returns when a new request may begin. Cancel safe.
     pub async fn enter(&self) -> Ticket<'_> {
-        let (ticket, turn) = self.arrive();
-        if let Some(turn) = turn {
+        let since = self.clock.now();
+        let queued = lock(&self.state).arrive(since);
+        let place = queued.as_ref().map(|(place, _)| *place);
+        let ticket = Ticket { intake: self, since, place, is_finished: false };
+        if let Some((place, turn)) = queued {
             reached!("a service's new work waits for the threads");
             turn.await.ok();
             tokio::task::yield_now().await;
-            lock(&self.state).leave(self.now(), ticket.number);
+            lock(&self.state).end_turn(self.clock.now(), place);
         }
         ticket
-    }
-
-    fn arrive(&self) -> (Ticket<'_>, Option<oneshot::Receiver<()>>) {
-        let since = self.now();
-        let mut state = lock(&self.state);
-        state.last_ticket += 1;
-        let number = state.last_ticket;
-        let ticket = Ticket { intake: self, number, since, is_finished: false };
-        if state.order.has_outlasted(since, since) {
-            return (ticket, None);
-        }
-        let (sender, turn) = oneshot::channel();
-        match state.holder {
-            Some(_) => drop(state.waiting.insert(number, (since, sender))),
-            None => state.holder = Some(number),
-        }
-        (ticket, Some(turn))
-    }
-
-    fn now(&self) -> Time {
-        Time(0) + self.origin.elapsed()
     }
 }
 
 impl State {
-    /// Removes a ticket, and passes the turn on if that ticket has it.
-    fn leave(&mut self, now: Time, ticket: u64) {
-        self.waiting.remove(&ticket);
-        if self.holder.take_if(|holder| *holder == ticket).is_none() {
-            return;
+    /// `None` if the request need not wait.
+    fn arrive(&mut self, now: Time) -> Option<(Place, oneshot::Receiver<()>)> {
+        if !self.queue.has_recent_departure(now) {
+            return None;
         }
-        while let Some((_, &(since, _))) = self.waiting.first_key_value() {
+        let (sender, turn) = oneshot::channel();
+        let place = self.queue.push((), now, Waiting(sender));
+        self.pass_turn(now);
+        Some((place, turn))
+    }
+
+    /// Passes the turn on, if the request at `place` has it.
+    fn end_turn(&mut self, now: Time, place: Place) {
+        self.holder.take_if(|holder| *holder == place);
+        self.pass_turn(now);
+    }
+
+    fn pass_turn(&mut self, now: Time) {
+        while let Some((_, place)) = self.queue.pop(now, |_| self.holder.is_none()) {
             // Work for a client that waits is not wasted, so it needs no turn. Turns are rare if another port keeps the threads busy.
-            if self.order.has_outlasted(now, since) {
-                self.waiting.pop_first();
-                continue;
+            if !self.queue.has_outlasted(now, place.since) {
+                self.holder = Some(place);
             }
-            let serves_oldest = self.order.serves_oldest(now, since, self.overtaken);
-            self.overtaken = if serves_oldest { 0 } else { self.overtaken + 1 };
-            let next = if serves_oldest { self.waiting.pop_first() } else { self.waiting.pop_last() };
-            self.holder = next.map(|(ticket, _)| ticket);
-            return;
         }
     }
 }
@@ -120,10 +107,13 @@ impl Ticket<'_> {
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
         if !self.is_finished {
-            let now = self.intake.now();
+            let now = self.intake.clock.now();
             let mut state = lock(&self.intake.state);
-            state.order.note_departure(now, now.since(self.since));
-            state.leave(now, self.number);
+            state.queue.note_departure(now, self.since);
+            if let Some(place) = self.place {
+                state.queue.withdraw(now, &(), place);
+                state.end_turn(now, place);
+            }
         }
     }
 }
@@ -135,7 +125,7 @@ mod tests {
 
     use futures_util::FutureExt;
     use tokio::task::{JoinSet, yield_now};
-    use tokio::time::{sleep_until, timeout_at};
+    use tokio::time::{Instant, sleep_until, timeout_at};
 
     use super::*;
 

@@ -5,19 +5,20 @@ use std::time::{Duration, Instant};
 
 use metrics::Counter;
 use tokio::sync::oneshot;
-use types::Time;
 use types::sync::lock;
-use write_queue::Order;
+use write_queue::{Place, WaitQueue, Waiter};
 
-use super::fair_queue::{FairQueue, Flow, Waiter};
+use super::clock::Clock;
+use super::tenant::Flow;
 use super::window::Window;
 
-/// The most waiters of all flows together.
+/// The most waiters of all flows together. One connection can open any number of streams, and etcd too refuses a crowd.
 const WAITING_MAX: usize = 16_384;
 
 /// Grants [`Permit`]s for writes.
 #[derive(Debug, Default)]
 pub struct Limiter {
+    clock: Clock,
     state: Mutex<State>,
     /// Writes that got no permit.
     pub refused: Counter,
@@ -29,12 +30,7 @@ struct State {
     in_flight: u64,
     window: Window,
     /// Empty unless the window is full.
-    queue: FairQueue<oneshot::Sender<Permit>>,
-    order: Order,
-    /// How many newer waiters have been served since an oldest one was.
-    overtaken: u32,
-    /// Time zero of `order`.
-    origin: Option<Instant>,
+    queue: WaitQueue<Waiting, Flow>,
 }
 
 impl State {
@@ -42,42 +38,36 @@ impl State {
     fn has_room(&self) -> bool {
         self.window.has_room(self.in_flight) || self.window.has_room_for_one(self.in_flight, Instant::now())
     }
+}
 
-    fn time(&mut self, instant: Instant) -> Time {
-        Time(0) + instant.duration_since(*self.origin.get_or_insert(instant))
+#[derive(Debug)]
+struct Waiting {
+    cost: u64,
+    /// Of its priority.
+    cost_factor: u64,
+    granted: oneshot::Sender<Permit>,
+}
+
+impl Waiter for Waiting {
+    fn has_left(&self) -> bool {
+        self.granted.is_closed()
     }
 
-    /// Each tenant's waiters are served in the same order as in the queue before the log.
-    fn pop(&mut self) -> Option<Waiter<oneshot::Sender<Permit>>> {
-        let instant = (self.queue.len() > 0).then(Instant::now)?;
-        let now = self.time(instant);
-        let State { queue, order, overtaken, .. } = self;
-        queue.pop(|oldest| {
-            if oldest.value.is_closed() {
-                return true;
-            }
-            let serves_oldest =
-                order.serves_oldest(now, now - instant.duration_since(oldest.since), *overtaken);
-            *overtaken = if serves_oldest { 0 } else { *overtaken + 1 };
-            serves_oldest
-        })
+    fn cost(&self) -> u64 {
+        self.cost.saturating_mul(self.cost_factor)
     }
 }
 
-/// A write in the queue. Dropping it before its turn means that its client has left, or that its deadline has passed.
+/// Withdraws a write that is dropped before its turn: its client has left, or its deadline has passed.
 struct Wait<'a> {
     limiter: &'a Limiter,
-    since: Instant,
-    has_turn: bool,
+    flow: Flow,
+    place: Place,
 }
 
 impl Drop for Wait<'_> {
     fn drop(&mut self) {
-        if !self.has_turn {
-            let mut state = self.limiter.lock();
-            let now = state.time(Instant::now());
-            state.order.note_departure(now, self.since.elapsed());
-        }
+        self.limiter.lock().queue.withdraw(self.limiter.clock.now(), &self.flow, self.place);
     }
 }
 
@@ -101,29 +91,27 @@ impl Limiter {
         flow: impl FnOnce() -> Flow,
         timeout: Duration,
     ) -> Option<Permit> {
-        let (granted, since) = {
+        let (_wait, permit) = {
             let mut state = self.lock();
             if state.window.has_room(state.in_flight) {
                 return Some(self.permit(&mut state, cost));
             }
             let (flow, since) = (flow(), Instant::now());
             state.window.record_tenant(&flow.0, since);
-            if state.queue.len() == 0 && state.window.has_room_for_one(state.in_flight, since) {
+            if state.queue.is_empty() && state.window.has_room_for_one(state.in_flight, since) {
                 return Some(self.permit(&mut state, cost));
             }
             if state.queue.len() >= WAITING_MAX {
                 self.refused.add(1);
                 return None;
             }
-            let (value, granted) = oneshot::channel();
-            state.origin.get_or_insert(since);
-            state.queue.push(flow, Waiter { since, cost, value });
-            (granted, since)
+            let (granted, permit) = oneshot::channel();
+            let waiting = Waiting { cost, cost_factor: flow.1.cost_factor(), granted };
+            let place = state.queue.push(flow.clone(), self.clock.now(), waiting);
+            (Wait { limiter: self, flow, place }, permit)
         };
-        let mut wait = Wait { limiter: self, since, has_turn: false };
-        let permit = tokio::time::timeout(timeout, granted).await.ok().and_then(Result::ok);
-        wait.has_turn = permit.is_some();
-        if !wait.has_turn {
+        let permit = tokio::time::timeout(timeout, permit).await.ok().and_then(Result::ok);
+        if permit.is_none() {
             self.refused.add(1);
         }
         permit
@@ -144,7 +132,7 @@ impl Limiter {
     /// Releases a permit, and grants as many new ones as fit.
     fn release(self: &Arc<Limiter>, mut cost: u64, mut sample: Option<Duration>) {
         loop {
-            let next = {
+            let (next, waited) = {
                 let mut state = self.lock();
                 if let Some(took) = sample.take()
                     && Window::is_unloaded(state.in_flight)
@@ -152,17 +140,18 @@ impl Limiter {
                     state.window.record_latency(took);
                 }
                 state.in_flight -= cost;
-                if !state.has_room() {
+                if state.queue.is_empty() || !state.has_room() {
                     return;
                 }
-                let Some(next) = state.pop() else { return };
+                let now = self.clock.now();
+                let Some((next, place)) = state.queue.pop(now, |_| true) else { return };
                 state.in_flight += next.cost;
-                next
+                (next, now.since(place.since))
             };
-            let waited = next.since.elapsed();
             let permit = Permit { limiter: self.clone(), cost: next.cost, waited, sample_start: None };
             // A cancelled waiter's permit is released by this loop: `drop` would recurse once for each.
-            cost = next.value.send(permit).map_or_else(|mut unused| std::mem::take(&mut unused.cost), |()| 0);
+            cost =
+                next.granted.send(permit).map_or_else(|mut unused| std::mem::take(&mut unused.cost), |()| 0);
         }
     }
 
@@ -249,7 +238,8 @@ mod tests {
             let limiter = limiter.clone();
             async move { next(&limiter, MINUTE).await.is_some() }
         });
-        until_waiting(&limiter, 10_001).await;
+        assert_eq!(limiter.waiting(), 0);
+        until_waiting(&limiter, 1).await;
         drop(all);
         assert!(last.await.expect("no panic"));
         assert_eq!((limiter.waiting(), limiter.lock().in_flight), (0, 0));
@@ -262,8 +252,7 @@ mod tests {
         let mut older = pin!(limiter.acquire(COST_MAX, flow, MINUTE));
         let mut newer = pin!(limiter.acquire(COST_MAX, flow, MINUTE));
         assert!(waits(older.as_mut()).await && waits(newer.as_mut()).await);
-        // A departure in the future stays recent, however slowly the test runs.
-        limiter.lock().order.note_departure(Time(u64::MAX), MINUTE);
+        assert!(next(&limiter, Duration::from_secs(1)).await.is_none());
         drop(all);
         assert!(waits(older.as_mut()).await);
         assert!(newer.await.is_some());
@@ -285,9 +274,29 @@ mod tests {
         until_waiting(&limiter, 1).await;
         in_flight.truncate(COST_MIN as usize);
         assert!(waits(limiter.acquire(1, crowd, MINUTE)).await);
-        assert_eq!(limiter.waiting(), 2);
+        assert_eq!(limiter.waiting(), 1);
         in_flight.pop();
         assert!(modest.await.expect("no panic"));
+    }
+
+    #[sim_test::test]
+    async fn a_higher_priority_gets_eight_times_the_turns() {
+        let limiter = Arc::<Limiter>::default();
+        let all = fill(&limiter).await;
+        let served = Arc::new(Mutex::new(Vec::new()));
+        let mut clients = tokio::task::JoinSet::new();
+        for priority in [Priority::Low, Priority::Normal, Priority::High].repeat(100) {
+            let (limiter, served) = (limiter.clone(), served.clone());
+            clients.spawn(async move {
+                let _permit = limiter.acquire(COST_MAX, || (Tenant::Server, priority), MINUTE).await;
+                lock(&served).push(priority);
+            });
+        }
+        until_waiting(&limiter, 300).await;
+        drop(all);
+        clients.join_all().await;
+        let turns = |priority| lock(&served)[..73].iter().filter(|it| **it == priority).count();
+        assert_eq!([Priority::High, Priority::Normal, Priority::Low].map(turns), [64, 8, 1]);
     }
 
     #[sim_test::test]
@@ -309,8 +318,9 @@ mod tests {
     async fn a_long_wait_of_others_refuses_nobody() {
         let limiter = Arc::<Limiter>::default();
         let _all = fill(&limiter).await;
-        let (value, _coming) = oneshot::channel();
-        limiter.lock().queue.push(flow(), Waiter { since: long_ago(), cost: 1, value });
+        let mut older = pin!(next(&limiter, MINUTE));
+        assert!(waits(older.as_mut()).await);
+        tokio::time::sleep(MINUTE / 2).await;
         assert!(waits(next(&limiter, MINUTE)).await);
         assert_eq!(limiter.refused.get(), 0);
     }

@@ -5,15 +5,14 @@
 //! - PatientIsServed Unless the queue is full, a write is refused only at its own deadline. It then has no effect.
 //! - WorkConserving  No write waits while there is room.
 
-mod fair_queue;
+mod clock;
 mod intake;
 mod limiter;
 mod prefixes;
 mod tenant;
 mod window;
 
-pub use fair_queue::{Flow, Priority, UnknownPriority};
 pub use intake::{Intake, Ticket};
 pub use limiter::{Limiter, Permit};
 pub use prefixes::{PrefixError, Prefixes};
-pub use tenant::Tenant;
+pub use tenant::{Flow, Priority, Tenant, UnknownPriority};

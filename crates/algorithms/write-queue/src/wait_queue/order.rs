@@ -8,17 +8,17 @@ use std::time::Duration;
 use types::Time;
 
 /// The order of arrival returns when nobody has given up for this long.
-const REORDER_FOR: Duration = Duration::from_secs(1);
+pub(super) const REORDER_FOR: Duration = Duration::from_secs(1);
 
 /// Covers the time that a port needs to notice a closed connection.
 const PATIENCE_MARGIN: Duration = Duration::from_millis(100);
 
 /// The oldest request gets a turn after this many newer ones, however long the others have been willing to wait.
-const OVERTAKEN_MAX: u32 = 15;
+pub(super) const OVERTAKEN_MAX: u32 = 15;
 
 /// The order of one queue.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Order(Option<Departures>);
+pub(super) struct Order(Option<Departures>);
 
 #[derive(Clone, Copy, Debug)]
 struct Departures {
@@ -29,19 +29,23 @@ struct Departures {
 
 impl Order {
     /// A request has left the queue unserved, after it had `waited`.
-    pub fn note_departure(&mut self, now: Time, waited: Duration) {
+    pub(super) fn note_departure(&mut self, now: Time, waited: Duration) {
         let patience = self.recent(now).map_or(waited, |recent| recent.patience.max(waited));
         self.0 = Some(Departures { latest_at: now, patience });
     }
 
     /// Whether the oldest request is next. It arrived at `since`, and `overtaken` newer ones have been served in a row.
-    pub fn serves_oldest(&self, now: Time, since: Time, overtaken: u32) -> bool {
+    pub(super) fn serves_oldest(&self, now: Time, since: Time, overtaken: u32) -> bool {
         overtaken >= OVERTAKEN_MAX || self.has_outlasted(now, since)
     }
 
     /// Whether a request that arrived at `since` has waited clearly longer than every client that has left lately, if there is any.
-    pub fn has_outlasted(&self, now: Time, since: Time) -> bool {
+    pub(super) fn has_outlasted(&self, now: Time, since: Time) -> bool {
         self.recent(now).is_none_or(|recent| now.since(since) > recent.patience * 3 / 2 + PATIENCE_MARGIN)
+    }
+
+    pub(super) fn has_recent_departure(&self, now: Time) -> bool {
+        self.recent(now).is_some()
     }
 
     fn recent(&self, now: Time) -> Option<Departures> {
