@@ -5,7 +5,6 @@ use types::{Reader, WallTime, Wire, WireError, wire_fields};
 
 use crate::counter::{Sum, Total};
 use crate::version::{Dot, VersionVector};
-use crate::wire::wire_enum;
 
 /// An upper bound of the wire form of a value or a member, without its byte strings.
 pub(crate) const ENTRY_OVERHEAD_BYTES: usize = 40;
@@ -121,10 +120,10 @@ impl Entry {
 
 wire_fields! { Entry { dot, timestamp, item } }
 
-wire_enum!(Kind {
-    0 => String {},
-    1 => Set {},
-    2 => Hash {},
+types::wire_enum!(Kind as "kind of a key" {
+    0 => String,
+    1 => Set,
+    2 => Hash,
 });
 
 impl Wire for Item {

@@ -69,7 +69,6 @@ mod tree;
 mod update;
 mod value;
 mod version;
-mod wire;
 mod witness;
 
 pub use config::{

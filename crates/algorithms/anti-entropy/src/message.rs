@@ -9,7 +9,6 @@ use crate::record::Record;
 use crate::tree::Range;
 use crate::update::{Update, UpdateError};
 use crate::version::VersionVector;
-use crate::wire::wire_enum;
 
 /// A message between two members of one keyspace.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -349,7 +348,7 @@ wire_fields! {
     Floor { member, generation }
 }
 
-wire_enum!(Body {
+types::wire_enum!(Body as "message" {
     0 => Fetch { key },
     1 => Fetched { key, record },
     2 => Apply { key, seen, update, hint_for },

@@ -7,7 +7,6 @@ use crate::config::{RECORD_BYTES_MAX, SENT_RECORD_BYTES_MAX, SIBLINGS_MAX, VALUE
 use crate::entry::{ENTRY_OVERHEAD_BYTES, Kind};
 use crate::part::Selection;
 use crate::record::Record;
-use crate::wire::wire_enum;
 
 /// A change to one key. All but `Put`, `PutUntil`, `Merge`, and `Delete` with a context read R replicas first and act on what those hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -206,7 +205,7 @@ impl Update {
 
 wire_fields! { Field { name, value } }
 
-wire_enum!(Update {
+types::wire_enum!(Update as "update" {
     0 => Put { value, context },
     1 => Delete { context },
     2 => Set { value },
@@ -222,12 +221,12 @@ wire_enum!(Update {
     12 => Expire { at },
 });
 
-wire_enum!(UpdateError {
-    0 => WrongType {},
-    1 => NotAnInteger {},
-    2 => Overflow {},
-    3 => TooManySiblings {},
-    4 => RecordTooLarge {},
-    5 => BadContext {},
-    6 => UncheckedClock {},
+types::wire_enum!(UpdateError as "error of an update" {
+    0 => WrongType,
+    1 => NotAnInteger,
+    2 => Overflow,
+    3 => TooManySiblings,
+    4 => RecordTooLarge,
+    5 => BadContext,
+    6 => UncheckedClock,
 });

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::{NodeId, Reader, WallTime, Wire, WireError};
+use crate::{NodeId, Reader, RopeWriter, WallTime, Wire, WireError};
 
 /// One run of one submitter: drawn at random when a node (or a client that keeps its own session) starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -72,6 +72,13 @@ impl Wire for Command {
         self.number.encode(out);
         self.acked_below.encode(out);
         self.body.encode(out);
+    }
+    #[inline]
+    fn encode_shared(&self, out: &mut RopeWriter) {
+        self.session.encode_shared(out);
+        self.number.encode_shared(out);
+        self.acked_below.encode_shared(out);
+        self.body.encode_shared(out);
     }
     #[inline]
     fn decode(input: &mut Reader) -> Result<Self, WireError> {

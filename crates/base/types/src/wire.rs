@@ -6,10 +6,18 @@
 
 use bytes::Bytes;
 
+use crate::RopeWriter;
+
 /// Values with a binary form that is the same on every platform.
 pub trait Wire: Sized {
     /// Appends the binary form to `out`.
     fn encode(&self, out: &mut Vec<u8>);
+
+    /// Appends the same form, but may refer to long byte strings instead of copying them.
+    #[inline]
+    fn encode_shared(&self, out: &mut RopeWriter) {
+        self.encode(out.copied());
+    }
 
     /// Takes one value from the front of `input`.
     ///
@@ -91,6 +99,15 @@ impl Reader {
         self.rest.len()
     }
 
+    /// Returns the next byte, and leaves it to be read.
+    ///
+    /// # Errors
+    /// [`WireError::Truncated`] if none is left.
+    #[inline]
+    pub fn peek(&self) -> Result<u8, WireError> {
+        self.rest.first().copied().ok_or(WireError::Truncated { needed: 1, left: 0 })
+    }
+
     /// Takes the next `len` bytes, sharing the input's memory.
     ///
     /// # Errors
@@ -150,11 +167,69 @@ macro_rules! wire_fields {
             fn encode(&self, out: &mut Vec<u8>) {
                 $($crate::Wire::encode(&self.$field, out);)+
             }
+            // Inline, so that it is compiled only for the few types that use it.
+            #[inline]
+            fn encode_shared(&self, out: &mut $crate::RopeWriter) {
+                $($crate::Wire::encode_shared(&self.$field, out);)+
+            }
             fn decode(input: &mut $crate::Reader) -> Result<Self, $crate::WireError> {
                 Ok($type { $($field: $crate::Wire::decode(input)?),+ })
             }
         }
     )+};
+}
+
+/// Gives an enum its wire form: a tag byte, then the variant's fields in the order in which they are named.
+///
+/// The text after `as` names the enum in errors. With `else Variant`, that variant's one field takes all other tags, and writes its own.
+#[macro_export]
+macro_rules! wire_enum {
+    (@other $type:ident $what:literal $tag:ident $input:ident) => {
+        Err($crate::WireError::Tag { what: $what, tag: $tag })
+    };
+    (@other $type:ident $what:literal $tag:ident $input:ident $other:ident) => {
+        $crate::Wire::decode($input).map($type::$other)
+    };
+    ($type:ident as $what:literal {
+        $($tag:tt => $variant:ident $(($($item:ident),+))? $({ $($field:ident),* })?,)+
+    } $(else $other:ident)?) => {
+        impl $crate::Wire for $type {
+            fn encode(&self, out: &mut Vec<u8>) {
+                match self {
+                    $($type::$variant $(($($item),+))? $({ $($field),* })? => {
+                        out.push($tag);
+                        $($($crate::Wire::encode($item, out);)+)?
+                        $($($crate::Wire::encode($field, out);)*)?
+                    })+
+                    $($type::$other(other) => $crate::Wire::encode(other, out),)?
+                }
+            }
+
+            #[inline]
+            fn encode_shared(&self, out: &mut $crate::RopeWriter) {
+                match self {
+                    $($type::$variant $(($($item),+))? $({ $($field),* })? => {
+                        out.copied().push($tag);
+                        $($($crate::Wire::encode_shared($item, out);)+)?
+                        $($($crate::Wire::encode_shared($field, out);)*)?
+                    })+
+                    $($type::$other(other) => $crate::Wire::encode_shared(other, out),)?
+                }
+            }
+
+            fn decode(input: &mut $crate::Reader) -> Result<Self, $crate::WireError> {
+                match input.peek()? {
+                    $($tag => {
+                        input.array::<1>()?;
+                        $($(let $item = $crate::Wire::decode(input)?;)+)?
+                        $($(let $field = $crate::Wire::decode(input)?;)*)?
+                        Ok($type::$variant $(($($item),+))? $({ $($field),* })?)
+                    })+
+                    _tag => $crate::wire_enum!(@other $type $what _tag input $($other)?),
+                }
+            }
+        }
+    };
 }
 
 macro_rules! wire_integer {
@@ -195,6 +270,11 @@ impl Wire for Bytes {
         out.extend_from_slice(self);
     }
     #[inline]
+    fn encode_shared(&self, out: &mut RopeWriter) {
+        encode_len(self.len(), out.copied());
+        out.share(self);
+    }
+    #[inline]
     fn decode(input: &mut Reader) -> Result<Self, WireError> {
         let len = u32::decode(input)? as usize;
         input.take(len)
@@ -231,11 +311,36 @@ impl<T: Wire> Wire for Option<T> {
     }
 }
 
+impl<T: Wire> Wire for Box<T> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        T::encode(self, out);
+    }
+    fn decode(input: &mut Reader) -> Result<Self, WireError> {
+        T::decode(input).map(Box::new)
+    }
+}
+
+impl<A: Wire, B: Wire> Wire for (A, B) {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.0.encode(out);
+        self.1.encode(out);
+    }
+    fn decode(input: &mut Reader) -> Result<Self, WireError> {
+        Ok((A::decode(input)?, B::decode(input)?))
+    }
+}
+
 impl<T: Wire> Wire for Vec<T> {
     fn encode(&self, out: &mut Vec<u8>) {
         encode_len(self.len(), out);
         for item in self {
             item.encode(out);
+        }
+    }
+    fn encode_shared(&self, out: &mut RopeWriter) {
+        encode_len(self.len(), out.copied());
+        for item in self {
+            item.encode_shared(out);
         }
     }
     fn decode(input: &mut Reader) -> Result<Self, WireError> {
@@ -260,6 +365,45 @@ fn encode_len(len: usize, out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[derive(Debug, PartialEq)]
+    enum Shape {
+        Point,
+        Line(u8, u16),
+        Frame { width: u8, height: u8 },
+    }
+
+    #[derive(Debug, PartialEq)]
+    enum Drawing {
+        Blank,
+        Shape(Shape),
+    }
+
+    wire_enum!(Shape as "shape" {
+        0 => Point,
+        1 => Line(from, to),
+        5 => Frame { height, width },
+    });
+    wire_enum!(Drawing as "drawing" { 9 => Blank, } else Shape);
+
+    #[test]
+    fn an_enum_is_its_tag_and_its_fields_in_the_named_order() {
+        let forms: [(Drawing, &'static [u8]); 4] = [
+            (Drawing::Blank, &[9]),
+            (Drawing::Shape(Shape::Point), &[0]),
+            (Drawing::Shape(Shape::Line(7, 0x0203)), &[1, 7, 3, 2]),
+            (Drawing::Shape(Shape::Frame { width: 1, height: 2 }), &[5, 2, 1]),
+        ];
+        for (value, bytes) in forms {
+            assert_eq!(value.to_bytes(), bytes);
+            assert_eq!(Drawing::from_bytes(Bytes::from_static(bytes)), Ok(value));
+        }
+        assert_eq!(
+            Drawing::from_bytes(Bytes::from_static(&[2])),
+            Err(WireError::Tag { what: "shape", tag: 2 })
+        );
+        assert_eq!(Drawing::from_bytes(Bytes::new()), Err(WireError::Truncated { needed: 1, left: 0 }));
+    }
 
     #[test]
     fn a_hostile_count_is_refused_before_anything_is_allocated() {

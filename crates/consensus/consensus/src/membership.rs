@@ -372,87 +372,31 @@ impl Wire for Member {
     }
 }
 
-impl Wire for Standing {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.push(match self {
-            Standing::Voter => 0,
-            Standing::Learner => 1,
-            Standing::Joining => 2,
-            Standing::Leaving => 3,
-        });
-    }
-    fn decode(input: &mut Reader) -> Result<Self, WireError> {
-        match u8::decode(input)? {
-            0 => Ok(Standing::Voter),
-            1 => Ok(Standing::Learner),
-            2 => Ok(Standing::Joining),
-            3 => Ok(Standing::Leaving),
-            tag => Err(WireError::Tag { what: "standing", tag }),
-        }
-    }
-}
+types::wire_enum!(Standing as "standing" {
+    0 => Voter,
+    1 => Learner,
+    2 => Joining,
+    3 => Leaving,
+});
 
-impl Wire for Change {
-    fn encode(&self, out: &mut Vec<u8>) {
-        let (tag, node, context) = match self {
-            Change::AddLearner { node, context } => (0, node, Some(context)),
-            Change::AddVoter { node, context } => (1, node, Some(context)),
-            Change::Promote { node } => (2, node, None),
-            Change::Remove { node } => (3, node, None),
-            Change::Describe { node, context } => (4, node, Some(context)),
-            Change::Demote { node } => (5, node, None),
-        };
-        out.push(tag);
-        node.encode(out);
-        if let Some(context) = context {
-            context.encode(out);
-        }
-    }
-    fn decode(input: &mut Reader) -> Result<Self, WireError> {
-        let tag = u8::decode(input)?;
-        let node = NodeId::decode(input)?;
-        Ok(match tag {
-            0 => Change::AddLearner { node, context: Bytes::decode(input)? },
-            1 => Change::AddVoter { node, context: Bytes::decode(input)? },
-            2 => Change::Promote { node },
-            3 => Change::Remove { node },
-            4 => Change::Describe { node, context: Bytes::decode(input)? },
-            5 => Change::Demote { node },
-            tag => return Err(WireError::Tag { what: "change of membership", tag }),
-        })
-    }
-}
+types::wire_enum!(Change as "change of membership" {
+    0 => AddLearner { node, context },
+    1 => AddVoter { node, context },
+    2 => Promote { node },
+    3 => Remove { node },
+    4 => Describe { node, context },
+    5 => Demote { node },
+});
 
-/// A tag, then the member's id where there is one.
-impl Wire for ChangeRefusal {
-    fn encode(&self, out: &mut Vec<u8>) {
-        let (tag, node) = match self {
-            ChangeRefusal::Pending => (0, None),
-            ChangeRefusal::Exists(node) => (1, Some(node)),
-            ChangeRefusal::Unknown(node) => (2, Some(node)),
-            ChangeRefusal::NotLearner(node) => (3, Some(node)),
-            ChangeRefusal::NotCaughtUp(node) => (4, Some(node)),
-            ChangeRefusal::LastVoter => (5, None),
-            ChangeRefusal::Unhealthy => (6, None),
-        };
-        out.push(tag);
-        if let Some(node) = node {
-            node.encode(out);
-        }
-    }
-    fn decode(input: &mut Reader) -> Result<Self, WireError> {
-        Ok(match u8::decode(input)? {
-            0 => ChangeRefusal::Pending,
-            1 => ChangeRefusal::Exists(NodeId::decode(input)?),
-            2 => ChangeRefusal::Unknown(NodeId::decode(input)?),
-            3 => ChangeRefusal::NotLearner(NodeId::decode(input)?),
-            4 => ChangeRefusal::NotCaughtUp(NodeId::decode(input)?),
-            5 => ChangeRefusal::LastVoter,
-            6 => ChangeRefusal::Unhealthy,
-            tag => return Err(WireError::Tag { what: "refused change", tag }),
-        })
-    }
-}
+types::wire_enum!(ChangeRefusal as "refused change" {
+    0 => Pending,
+    1 => Exists(node),
+    2 => Unknown(node),
+    3 => NotLearner(node),
+    4 => NotCaughtUp(node),
+    5 => LastVoter,
+    6 => Unhealthy,
+});
 
 #[cfg(test)]
 mod tests;

@@ -313,81 +313,49 @@ fn has_voters(membership: &Membership) -> bool {
 /// The first tag for a protocol's own messages.
 pub const OWN_TAGS: u8 = 64;
 
-/// Implements `Wire` for an enum of messages: one tag byte, then the fields in the order given. With `+ Common`, the variant `Common`
-/// wraps the shared messages, which keep their own tags, and conversions in both directions are generated.
+/// Converts between a protocol's messages and the shared ones, which its variant `Common` wraps.
 #[macro_export]
-macro_rules! wire_variants {
-    ($type:ident $(+ $common:ident)?: $($tag:literal $variant:ident { $($field:ident),* })*) => {
-        impl types::Wire for $type {
-            fn encode(&self, out: &mut Vec<u8>) {
-                match self {
-                    $($type::$variant { $($field),* } => {
-                        out.push($tag);
-                        $($field.encode(out);)*
-                    })*
-                    $($type::$common(common) => common.encode(out),)?
-                }
-            }
-            fn decode(input: &mut types::Reader) -> Result<Self, types::WireError> {
-                let tag = u8::decode(input)?;
-                $type::decode_tagged(tag, input)
+macro_rules! wraps_common {
+    ($type:ident) => {
+        impl From<$crate::Common> for $type {
+            fn from(common: $crate::Common) -> $type {
+                $type::Common(common)
             }
         }
 
-        impl $type {
-            /// Decodes the fields that follow the tag.
-            ///
-            /// # Errors
-            /// [`types::WireError`] if the tag is unknown or a field is malformed.
-            pub fn decode_tagged(tag: u8, input: &mut types::Reader) -> Result<Self, types::WireError> {
-                use types::Wire;
-                Ok(match tag {
-                    $($tag => $type::$variant { $($field: Wire::decode(input)?),* },)*
-                    $(tag if tag < $crate::OWN_TAGS => $type::$common($crate::$common::decode_tagged(tag, input)?),)?
-                    tag => return Err(types::WireError::Tag { what: "message", tag }),
-                })
-            }
-        }
-
-        $(impl From<$crate::$common> for $type {
-            fn from(common: $crate::$common) -> $type {
-                $type::$common(common)
-            }
-        }
-
-        impl TryFrom<$type> for $crate::$common {
+        impl TryFrom<$type> for $crate::Common {
             /// The message itself, one of the protocol's own.
             type Error = $type;
 
-            fn try_from(message: $type) -> Result<$crate::$common, $type> {
+            fn try_from(message: $type) -> Result<$crate::Common, $type> {
                 match message {
-                    $type::$common(common) => Ok(common),
+                    $type::Common(common) => Ok(common),
                     own => Err(own),
                 }
             }
-        })?
+        }
     };
 }
 
-wire_variants! { Common:
-    1 Append { epoch, incarnation, prev, prev_epoch, start, commit, entries }
-    2 Appended { epoch, by, matched }
-    3 Rejected { epoch, by, prev, hint, hint_epoch }
-    4 Commit { epoch, commit }
-    5 Heartbeat { epoch, incarnation, commit, round, sent, rest }
-    6 HeartbeatAck { epoch, by, round, verified, sent, clock, priority }
-    7 Forward { commands }
-    8 ReadAsk { ask }
-    9 ReadAnswer { ask, at }
-    10 Chunk { epoch, incarnation, start, transfer, meta, wall, index, chunk, last }
-    11 ChunkAck { epoch, transfer, next, failed }
-    12 Repair { epoch, by, sent, meta_lost }
-    13 RepairGoal { epoch, session, upto }
-    14 ReconfigureAsk { ask, changes }
-    15 Reconfigured { ask, at }
-    16 ReconfigureRefused { ask, refusal }
-    17 TimeoutNow { epoch }
-}
+types::wire_enum!(Common as "message" {
+    1 => Append { epoch, incarnation, prev, prev_epoch, start, commit, entries },
+    2 => Appended { epoch, by, matched },
+    3 => Rejected { epoch, by, prev, hint, hint_epoch },
+    4 => Commit { epoch, commit },
+    5 => Heartbeat { epoch, incarnation, commit, round, sent, rest },
+    6 => HeartbeatAck { epoch, by, round, verified, sent, clock, priority },
+    7 => Forward { commands },
+    8 => ReadAsk { ask },
+    9 => ReadAnswer { ask, at },
+    10 => Chunk { epoch, incarnation, start, transfer, meta, wall, index, chunk, last },
+    11 => ChunkAck { epoch, transfer, next, failed },
+    12 => Repair { epoch, by, sent, meta_lost },
+    13 => RepairGoal { epoch, session, upto },
+    14 => ReconfigureAsk { ask, changes },
+    15 => Reconfigured { ask, at },
+    16 => ReconfigureRefused { ask, refusal },
+    17 => TimeoutNow { epoch },
+});
 
 #[cfg(test)]
 mod tests;

@@ -4,7 +4,7 @@
 //! epoch and the vote.
 
 use consensus::{Entry, EntryKind};
-use types::{Epoch, Reader, WallTime, Wire, WireError};
+use types::{Epoch, WallTime};
 
 /// What one slot of the log holds.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -78,20 +78,8 @@ types::wire_fields! {
     Stamp { incarnation, session }
 }
 
-impl Wire for Integrity {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.push(match self {
-            Integrity::Intact => 0,
-            Integrity::LogLost => 1,
-            Integrity::MetaLost => 2,
-        });
-    }
-    fn decode(input: &mut Reader) -> Result<Self, WireError> {
-        match u8::decode(input)? {
-            0 => Ok(Integrity::Intact),
-            1 => Ok(Integrity::LogLost),
-            2 => Ok(Integrity::MetaLost),
-            tag => Err(WireError::Tag { what: "integrity", tag }),
-        }
-    }
-}
+types::wire_enum!(Integrity as "integrity" {
+    0 => Intact,
+    1 => LogLost,
+    2 => MetaLost,
+});

@@ -15,7 +15,7 @@
 //! must not count in a quorum.
 
 use consensus::EntryKind;
-use leader_log::{Common, NUMBER_MAX, Record, Stamp, wire_variants};
+use leader_log::{Common, NUMBER_MAX, Record, Stamp};
 use types::{Epoch, Slot};
 
 /// A message from one replica to another.
@@ -109,13 +109,14 @@ fn is_invalid_configuration(record: &Record) -> bool {
 }
 
 // Each line gives a variant's tag byte, and its fields in wire order. The tags below 64 belong to `Common`.
-wire_variants! { Message + Common:
-    64 Canvass { ballot, incarnation, first }
-    65 Support { ballot, incarnation }
-    66 Prepare { ballot, incarnation, told, first }
-    67 Promise { ballot, incarnation, chosen, first, last, accepted }
-    68 Accepted { ballot, by, first, last }
-}
+types::wire_enum!(Message as "message" {
+    64 => Canvass { ballot, incarnation, first },
+    65 => Support { ballot, incarnation },
+    66 => Prepare { ballot, incarnation, told, first },
+    67 => Promise { ballot, incarnation, chosen, first, last, accepted },
+    68 => Accepted { ballot, by, first, last },
+} else Common);
+leader_log::wraps_common!(Message);
 
 #[cfg(test)]
 mod tests;

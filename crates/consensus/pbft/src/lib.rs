@@ -64,8 +64,6 @@
 
 #[cfg(development)]
 mod planted;
-#[macro_use]
-mod wire;
 
 #[cfg(development)]
 pub mod byzantine;

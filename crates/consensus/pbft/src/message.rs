@@ -152,7 +152,7 @@ impl Body {
     }
 }
 
-wire! {
+types::wire_fields! {
     Status { view, active, stable, executed }
 }
 
@@ -165,108 +165,18 @@ impl Wire for Message {
     }
 }
 
-impl Wire for Body {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Body::Requests(requests) => {
-                out.push(1);
-                requests.encode(out);
-            }
-            Body::PrePrepare { view, slot, proposal, signature } => {
-                out.push(2);
-                view.encode(out);
-                slot.encode(out);
-                proposal.encode(out);
-                signature.encode(out);
-            }
-            Body::Votes(votes) => {
-                out.push(3);
-                (votes.len() as u32).encode(out);
-                votes.iter().for_each(|(statement, signature)| {
-                    statement.encode(out);
-                    signature.encode(out);
-                });
-            }
-            Body::ViewChange(change) => {
-                out.push(4);
-                change.encode(out);
-            }
-            Body::NewView(new_view) => {
-                out.push(5);
-                new_view.encode(out);
-            }
-            Body::Status(status) => {
-                out.push(6);
-                status.encode(out);
-            }
-            Body::Stable(stable) => {
-                out.push(7);
-                stable.encode(out);
-            }
-            Body::Committed(proofs) => {
-                out.push(8);
-                proofs.encode(out);
-            }
-            Body::Fetch { slot, digest } => {
-                out.push(9);
-                slot.encode(out);
-                digest.encode(out);
-            }
-            Body::Fetched { slot, named } => {
-                out.push(10);
-                slot.encode(out);
-                named.encode(out);
-            }
-            Body::State { manifest, votes } => {
-                out.push(11);
-                manifest.encode(out);
-                votes.encode(out);
-            }
-            Body::FetchChunk { slot, index } => {
-                out.push(12);
-                slot.encode(out);
-                index.encode(out);
-            }
-            Body::Chunk { slot, index, chunk } => {
-                out.push(13);
-                slot.encode(out);
-                index.encode(out);
-                chunk.encode(out);
-            }
-        }
-    }
-
-    fn decode(input: &mut Reader) -> Result<Self, WireError> {
-        Ok(match u8::decode(input)? {
-            1 => Body::Requests(Vec::decode(input)?),
-            2 => Body::PrePrepare {
-                view: u64::decode(input)?,
-                slot: Slot::decode(input)?,
-                proposal: Named::decode(input)?,
-                signature: Signature::decode(input)?,
-            },
-            3 => {
-                let mut votes = Vec::new();
-                for _ in 0..u32::decode(input)? {
-                    votes.push((Statement::decode(input)?, Signature::decode(input)?));
-                }
-                Body::Votes(votes)
-            }
-            4 => Body::ViewChange(Box::new(ViewChange::decode(input)?)),
-            5 => Body::NewView(Box::new(NewView::decode(input)?)),
-            6 => Body::Status(Status::decode(input)?),
-            7 => Body::Stable(Stable::decode(input)?),
-            8 => Body::Committed(Vec::decode(input)?),
-            9 => Body::Fetch { slot: Slot::decode(input)?, digest: Digest::decode(input)? },
-            10 => Body::Fetched { slot: Slot::decode(input)?, named: Named::decode(input)? },
-            11 => Body::State { manifest: Manifest::decode(input)?, votes: Vec::decode(input)? },
-            12 => Body::FetchChunk { slot: Slot::decode(input)?, index: u64::decode(input)? },
-            13 => Body::Chunk {
-                slot: Slot::decode(input)?,
-                index: u64::decode(input)?,
-                chunk: Bytes::decode(input)?,
-            },
-            tag => return Err(WireError::Tag { what: "message", tag }),
-        })
-    }
-}
+types::wire_enum!(Body as "message" {
+    1 => Requests(requests),
+    2 => PrePrepare { view, slot, proposal, signature },
+    3 => Votes(votes),
+    4 => ViewChange(change),
+    5 => NewView(new_view),
+    6 => Status(status),
+    7 => Stable(stable),
+    8 => Committed(proofs),
+    9 => Fetch { slot, digest },
+    10 => Fetched { slot, named },
+    11 => State { manifest, votes },
+    12 => FetchChunk { slot, index },
+    13 => Chunk { slot, index, chunk },
+});

@@ -142,7 +142,7 @@ impl NewView {
     }
 }
 
-wire! {
+types::wire_fields! {
     ViewChange { by, view, stable, prepared, signature }
     NewView { view, changes, signature }
 }

@@ -4,7 +4,7 @@
 //! COMMITs. A *stable checkpoint* is proof that a quorum has executed up to a slot.
 
 use consensus::Membership;
-use types::{Reader, Slot, Wire, WireError};
+use types::Slot;
 
 use crate::{Certificate, Digest, Named, Stable};
 
@@ -60,29 +60,14 @@ pub struct Vote {
     pub digest: Digest,
 }
 
-wire! {
+types::wire_fields! {
     Meta { view, active, stable, integrity, incarnation }
     Record { accepted, prepared, committed, batches, membership }
     Vote { view, digest }
 }
 
-impl Wire for Integrity {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Integrity::Intact => out.push(0),
-            Integrity::LostUpTo(slot) => {
-                out.push(1);
-                slot.encode(out);
-            }
-            Integrity::Lost => out.push(2),
-        }
-    }
-    fn decode(input: &mut Reader) -> Result<Self, WireError> {
-        match u8::decode(input)? {
-            0 => Ok(Integrity::Intact),
-            1 => Ok(Integrity::LostUpTo(Slot::decode(input)?)),
-            2 => Ok(Integrity::Lost),
-            tag => Err(WireError::Tag { what: "integrity", tag }),
-        }
-    }
-}
+types::wire_enum!(Integrity as "integrity" {
+    0 => Intact,
+    1 => LostUpTo(slot),
+    2 => Lost,
+});

@@ -139,7 +139,7 @@ pub(crate) fn membership_entry(membership: &Membership) -> Entry {
     Entry { kind: EntryKind::Membership, payload: membership.to_bytes() }
 }
 
-wire! {
+types::wire_fields! {
     Request { origin, number, at, commands, signature }
     Batch { view, wall, requests }
     Named { digest, batch }

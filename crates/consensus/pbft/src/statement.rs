@@ -1,7 +1,7 @@
 //! The statements that replicas sign, and the certificates: sets of signatures that any replica can verify. A *slot* is a sequence number.
 
 use consensus::CheckpointMeta;
-use types::{NodeId, Reader, Slot, Wire, WireError};
+use types::{NodeId, Slot, Wire};
 
 use crate::{Config, Digest, Keys, Signature};
 
@@ -188,7 +188,7 @@ pub(crate) fn has_enough_signers(
         && nodes.into_iter().all(|node| config.is_replica(node))
 }
 
-wire! {
+types::wire_fields! {
     Signed { by, signature }
     Certificate { view, slot, digest, votes }
     Reached { by, slot, signature }
@@ -196,43 +196,12 @@ wire! {
     Manifest { meta, chunks }
 }
 
-impl Wire for Statement {
-    fn encode(&self, out: &mut Vec<u8>) {
-        // A statement is its tag, and then whichever of a view, a slot and a digest it has.
-        let mut put = |tag: u8, number: Option<u64>, slot: Option<Slot>, digest: Option<&Digest>| {
-            out.push(tag);
-            number.iter().for_each(|it| it.encode(out));
-            slot.iter().for_each(|it| it.encode(out));
-            digest.iter().for_each(|it| it.encode(out));
-        };
-        match self {
-            Statement::Prepare { view, slot, digest } => put(1, Some(*view), Some(*slot), Some(digest)),
-            Statement::Commit { view, slot, digest } => put(2, Some(*view), Some(*slot), Some(digest)),
-            Statement::Executed { slot } => put(3, None, Some(*slot), None),
-            Statement::State { slot, digest } => put(4, None, Some(*slot), Some(digest)),
-            Statement::Request { digest } => put(5, None, None, Some(digest)),
-            Statement::ViewChange { view, digest } => put(6, Some(*view), None, Some(digest)),
-            Statement::NewView { view, digest } => put(7, Some(*view), None, Some(digest)),
-        }
-    }
-    fn decode(input: &mut Reader) -> Result<Self, WireError> {
-        Ok(match u8::decode(input)? {
-            1 => Statement::Prepare {
-                view: u64::decode(input)?,
-                slot: Slot::decode(input)?,
-                digest: Digest::decode(input)?,
-            },
-            2 => Statement::Commit {
-                view: u64::decode(input)?,
-                slot: Slot::decode(input)?,
-                digest: Digest::decode(input)?,
-            },
-            3 => Statement::Executed { slot: Slot::decode(input)? },
-            4 => Statement::State { slot: Slot::decode(input)?, digest: Digest::decode(input)? },
-            5 => Statement::Request { digest: Digest::decode(input)? },
-            6 => Statement::ViewChange { view: u64::decode(input)?, digest: Digest::decode(input)? },
-            7 => Statement::NewView { view: u64::decode(input)?, digest: Digest::decode(input)? },
-            tag => return Err(WireError::Tag { what: "statement", tag }),
-        })
-    }
-}
+types::wire_enum!(Statement as "statement" {
+    1 => Prepare { view, slot, digest },
+    2 => Commit { view, slot, digest },
+    3 => Executed { slot },
+    4 => State { slot, digest },
+    5 => Request { digest },
+    6 => ViewChange { view, digest },
+    7 => NewView { view, digest },
+});

@@ -8,7 +8,7 @@
 //!
 //! All other messages are in [`leader_log::Common`]. Any message may be lost, duplicated, reordered, stale or invalid.
 
-use leader_log::{Common, NUMBER_MAX, wire_variants};
+use leader_log::{Common, NUMBER_MAX};
 use types::Slot;
 
 /// A message from one replica to another. `term` is the sender's, except in a pre-vote, where it is the term
@@ -70,10 +70,11 @@ impl Message {
 }
 
 // Each line gives a variant's tag byte, and its fields in wire order. The tags below 64 belong to `Common`.
-wire_variants! { Message + Common:
-    64 RequestVote { term, pre, told, incarnation, last, last_term }
-    65 Vote { term, pre, incarnation, granted }
-}
+types::wire_enum!(Message as "message" {
+    64 => RequestVote { term, pre, told, incarnation, last, last_term },
+    65 => Vote { term, pre, incarnation, granted },
+} else Common);
+leader_log::wraps_common!(Message);
 
 #[cfg(test)]
 mod tests;

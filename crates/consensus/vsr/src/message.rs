@@ -13,7 +13,7 @@
 //! *incarnation* is a random number that identifies a replica's disk. A member whose disk was replaced has forgotten its views and its
 //! log, so it must not count in a quorum.
 
-use leader_log::{Common, NUMBER_MAX, Record, is_sensible_log, wire_variants};
+use leader_log::{Common, NUMBER_MAX, Record, is_sensible_log};
 use types::{Epoch, Slot};
 
 /// A message from one replica to another.
@@ -124,12 +124,13 @@ impl Message {
 }
 
 // Each line gives a variant's tag byte, and its fields in wire order. The tags below 64 belong to `Common`.
-wire_variants! { Message + Common:
-    64 StartViewChange { view, incarnation, agreed }
-    65 DoViewChange { view, incarnation, told, history }
-    66 GetState { view, after, after_epoch, commit }
-    67 NewState { view, prev, prev_epoch, entries }
-}
+types::wire_enum!(Message as "message" {
+    64 => StartViewChange { view, incarnation, agreed },
+    65 => DoViewChange { view, incarnation, told, history },
+    66 => GetState { view, after, after_epoch, commit },
+    67 => NewState { view, prev, prev_epoch, entries },
+} else Common);
+leader_log::wraps_common!(Message);
 
 types::wire_fields! { History { log_view, last, last_epoch, is_whole } }
 

@@ -15,7 +15,7 @@
 //! An *incarnation* is a random number that identifies a replica's disk. A member whose disk was replaced has forgotten its epochs and
 //! its history, so it must not count in a quorum.
 
-use leader_log::{Common, NUMBER_MAX, wire_variants};
+use leader_log::{Common, NUMBER_MAX};
 use types::{NodeId, Slot};
 
 /// A message from one replica to another.
@@ -144,12 +144,13 @@ impl History {
 }
 
 // Each line gives a variant's tag byte, and its fields in wire order. The tags below 64 belong to `Common`.
-wire_variants! { Message + Common:
-    64 Vote { round, incarnation, ballot, asks }
-    65 NewEpoch { epoch, incarnation, told }
-    66 AckEpoch { epoch, incarnation, history }
-    67 Lead { epoch, accepted_by }
-}
+types::wire_enum!(Message as "message" {
+    64 => Vote { round, incarnation, ballot, asks },
+    65 => NewEpoch { epoch, incarnation, told },
+    66 => AckEpoch { epoch, incarnation, history },
+    67 => Lead { epoch, accepted_by },
+} else Common);
+leader_log::wraps_common!(Message);
 
 types::wire_fields! {
     Acceptor { node, incarnation }

@@ -1,6 +1,6 @@
 //! The settings and the state of automatic repair and balancing. A cluster has them only with `Feature::SelfHealing`.
 
-use types::{NodeId, Reader, WallTime, Wire, WireError};
+use types::{NodeId, WallTime};
 
 use crate::catalog::Catalog;
 use crate::error::PlacementError;
@@ -179,17 +179,11 @@ impl Mode {
     }
 }
 
-impl Wire for Mode {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.push(*self as u8);
-    }
-
-    fn decode(input: &mut Reader) -> Result<Mode, WireError> {
-        let tag = u8::decode(input)?;
-        let mode = [Mode::Off, Mode::On, Mode::Paused].get(usize::from(tag)).copied();
-        mode.ok_or(WireError::Tag { what: "mode of automation", tag })
-    }
-}
+types::wire_enum!(Mode as "mode of automation" {
+    0 => Off,
+    1 => On,
+    2 => Paused,
+});
 
 types::wire_fields! {
     Automation { mode, dead, maintenance, pins, reasons, announced }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::{NodeId, Reader, WallTime, Wire, WireError};
+use types::{NodeId, WallTime};
 
 use crate::group::{Group, GroupId, Replica};
 
@@ -88,17 +88,11 @@ impl Signals {
     }
 }
 
-impl Wire for Fault {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.push(*self as u8);
-    }
-
-    fn decode(input: &mut Reader) -> Result<Fault, WireError> {
-        let tag = u8::decode(input)?;
-        let fault = [Fault::Failed, Fault::WithoutVote, Fault::Stalled].get(usize::from(tag)).copied();
-        fault.ok_or(WireError::Tag { what: "fault of a replica", tag })
-    }
-}
+types::wire_enum!(Fault as "fault of a replica" {
+    0 => Failed,
+    1 => WithoutVote,
+    2 => Stalled,
+});
 
 types::wire_fields! {
     Memory { capacity_bytes, headroom_bytes }

@@ -85,31 +85,13 @@ impl Wire for Outcome {
     }
 }
 
-impl Wire for Refusal {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Refusal::NotOwned => out.push(0),
-            Refusal::Frozen => out.push(1),
-            Refusal::Outdated => out.push(2),
-            Refusal::Held => out.push(3),
-            Refusal::LongScript(id) => {
-                out.push(4);
-                id.encode(out);
-            }
-        }
-    }
-
-    fn decode(input: &mut Reader) -> Result<Refusal, WireError> {
-        match u8::decode(input)? {
-            0 => Ok(Refusal::NotOwned),
-            1 => Ok(Refusal::Frozen),
-            2 => Ok(Refusal::Outdated),
-            3 => Ok(Refusal::Held),
-            4 => u64::decode(input).map(Refusal::LongScript),
-            tag => Err(WireError::Tag { what: "refusal", tag }),
-        }
-    }
-}
+types::wire_enum!(Refusal as "refusal" {
+    0 => NotOwned,
+    1 => Frozen,
+    2 => Outdated,
+    3 => Held,
+    4 => LongScript(id),
+});
 
 impl Wire for EventKind {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -178,18 +160,15 @@ impl Wire for Statistics {
     }
 }
 
-impl Wire for Status {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.push(*self as u8);
-    }
-
-    fn decode(input: &mut Reader) -> Result<Status, WireError> {
-        use Status::{Denied, Done, Exists, NotFound, NotNumeric, NotStored, OutOfMemory};
-        let tag = u8::decode(input)?;
-        let statuses = [Done, NotFound, Exists, NotStored, NotNumeric, OutOfMemory, Denied];
-        statuses.get(usize::from(tag)).copied().ok_or(WireError::Tag { what: "memcached status", tag })
-    }
-}
+types::wire_enum!(Status as "memcached status" {
+    0 => Done,
+    1 => NotFound,
+    2 => Exists,
+    3 => NotStored,
+    4 => NotNumeric,
+    5 => OutOfMemory,
+    6 => Denied,
+});
 
 impl Wire for Item {
     fn encode(&self, out: &mut Vec<u8>) {

@@ -329,35 +329,13 @@ types::wire_fields! {
     Offer { origin, made_ms }
 }
 
-impl Wire for Wait {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Wait::List => out.push(0),
-            Wait::SortedSet => out.push(1),
-            Wait::Stream => out.push(2),
-            Wait::Group(name) => {
-                out.push(3);
-                name.encode(out);
-            }
-            Wait::Claim(name, idle_ms) => {
-                out.push(4);
-                name.encode(out);
-                idle_ms.encode(out);
-            }
-        }
-    }
-
-    fn decode(input: &mut Reader) -> Result<Self, WireError> {
-        match u8::decode(input)? {
-            0 => Ok(Wait::List),
-            1 => Ok(Wait::SortedSet),
-            2 => Ok(Wait::Stream),
-            3 => Bytes::decode(input).map(Wait::Group),
-            4 => Ok(Wait::Claim(Bytes::decode(input)?, i64::decode(input)?)),
-            tag => Err(WireError::Tag { what: "blocked command", tag }),
-        }
-    }
-}
+types::wire_enum!(Wait as "blocked command" {
+    0 => List,
+    1 => SortedSet,
+    2 => Stream,
+    3 => Group(name),
+    4 => Claim(name, idle_ms),
+});
 
 impl Wire for Session {
     fn encode(&self, out: &mut Vec<u8>) {

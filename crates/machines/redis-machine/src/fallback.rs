@@ -13,14 +13,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use state_machine::Feature;
-use types::{Reader, Wire, WireError};
 
 use crate::blocking::requeue_waiters;
 use crate::context::Context;
 use crate::error::{self, Error};
 use crate::follow::Position;
 use crate::replication::FollowerLimits;
-use crate::request::tagged;
 use crate::state::State;
 
 /// Begins the address that a fallback announces in `REPLCONF`. It is not known by its real address, which NAT may change.
@@ -203,53 +201,19 @@ impl fmt::Display for LinkState {
     }
 }
 
-impl Wire for Step {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Step::Inspect => out.push(0),
-            Step::Register(server) => tagged(1, server, out),
-            Step::Remove => out.push(2),
-            Step::Fence { id, duration_ms } => {
-                tagged(3, id, out);
-                duration_ms.encode(out);
-            }
-            Step::Seal(id) => tagged(4, id, out),
-            Step::Release(id) => tagged(5, id, out),
-        }
-    }
+types::wire_enum!(Step as "step of a fallback" {
+    0 => Inspect,
+    1 => Register(server),
+    2 => Remove,
+    3 => Fence { id, duration_ms },
+    4 => Seal(id),
+    5 => Release(id),
+});
 
-    fn decode(input: &mut Reader) -> Result<Step, WireError> {
-        match u8::decode(input)? {
-            0 => Ok(Step::Inspect),
-            1 => Wire::decode(input).map(Step::Register),
-            2 => Ok(Step::Remove),
-            3 => Ok(Step::Fence { id: Wire::decode(input)?, duration_ms: Wire::decode(input)? }),
-            4 => Wire::decode(input).map(Step::Seal),
-            5 => Wire::decode(input).map(Step::Release),
-            tag => Err(WireError::Tag { what: "step of a fallback", tag }),
-        }
-    }
-}
-
-impl Wire for LinkState {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            LinkState::Absent => out.push(0),
-            LinkState::CutOff(reason) => tagged(1, reason, out),
-            LinkState::Behind => out.push(2),
-            LinkState::Copying => out.push(3),
-            LinkState::Current => out.push(4),
-        }
-    }
-
-    fn decode(input: &mut Reader) -> Result<LinkState, WireError> {
-        match u8::decode(input)? {
-            0 => Ok(LinkState::Absent),
-            1 => Wire::decode(input).map(LinkState::CutOff),
-            2 => Ok(LinkState::Behind),
-            3 => Ok(LinkState::Copying),
-            4 => Ok(LinkState::Current),
-            tag => Err(WireError::Tag { what: "state of a fallback", tag }),
-        }
-    }
-}
+types::wire_enum!(LinkState as "state of a fallback" {
+    0 => Absent,
+    1 => CutOff(reason),
+    2 => Behind,
+    3 => Copying,
+    4 => Current,
+});

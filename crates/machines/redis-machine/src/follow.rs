@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use state_machine::Feature;
-use types::{Reader, Wire, WireError};
 
 use crate::commands::flush_database;
 use crate::context::Context;
@@ -193,34 +192,11 @@ fn run(cx: &mut Context<'_>, change: &Change) -> error::Result {
     })
 }
 
-impl Wire for Step {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Step::Inspect => out.push(0),
-            Step::Begin => out.push(1),
-            Step::Advance(end, changes) => {
-                out.push(2);
-                end.encode(out);
-                changes.encode(out);
-            }
-            Step::Finish => out.push(3),
-            Step::Adjust(keys) => {
-                out.push(4);
-                keys.encode(out);
-            }
-            Step::CheckRoom => out.push(5),
-        }
-    }
-
-    fn decode(input: &mut Reader) -> Result<Step, WireError> {
-        match u8::decode(input)? {
-            0 => Ok(Step::Inspect),
-            1 => Ok(Step::Begin),
-            2 => Ok(Step::Advance(Wire::decode(input)?, Wire::decode(input)?)),
-            3 => Ok(Step::Finish),
-            4 => Wire::decode(input).map(Step::Adjust),
-            5 => Ok(Step::CheckRoom),
-            tag => Err(WireError::Tag { what: "step of an import", tag }),
-        }
-    }
-}
+types::wire_enum!(Step as "step of an import" {
+    0 => Inspect,
+    1 => Begin,
+    2 => Advance(end, changes),
+    3 => Finish,
+    4 => Adjust(keys),
+    5 => CheckRoom,
+});

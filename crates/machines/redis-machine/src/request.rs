@@ -448,56 +448,20 @@ impl Wire for Commands {
     }
 }
 
-pub(crate) fn tagged(tag: u8, body: &impl Wire, out: &mut Vec<u8>) {
-    out.push(tag);
-    body.encode(out);
-}
-
-impl Wire for Request {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Request::Batch(batch) => tagged(0, batch, out),
-            Request::Unblock(client) => tagged(1, client, out),
-            Request::Disconnect(client) => tagged(2, client, out),
-            Request::KeepAlive(origin) => tagged(3, origin, out),
-            Request::Touch(keys) => tagged(4, keys, out),
-            Request::Tick => out.push(5),
-            Request::Memcached(batch) => tagged(6, batch, out),
-            Request::Import { import, quota_bytes } => {
-                tagged(7, import, out);
-                quota_bytes.encode(out);
-            }
-            Request::Reshard(step) => tagged(8, step, out),
-            Request::Script(step) => tagged(9, step, out),
-            Request::Mark(mark) => tagged(11, mark, out),
-            Request::Fallback(step) => tagged(12, step, out),
-            Request::Part(part) => tagged(13, part, out),
-            Request::Assembled(assembled) => tagged(14, assembled, out),
-            Request::Follow { step, quota_bytes } => {
-                tagged(10, step, out);
-                quota_bytes.encode(out);
-            }
-        }
-    }
-
-    fn decode(input: &mut Reader) -> Result<Self, WireError> {
-        match u8::decode(input)? {
-            0 => Batch::decode(input).map(Request::Batch),
-            1 => ClientId::decode(input).map(Request::Unblock),
-            2 => ClientId::decode(input).map(Request::Disconnect),
-            3 => Origin::decode(input).map(Request::KeepAlive),
-            4 => Vec::decode(input).map(Request::Touch),
-            5 => Ok(Request::Tick),
-            6 => memcached::Batch::decode(input).map(Request::Memcached),
-            7 => Ok(Request::Import { import: Import::decode(input)?, quota_bytes: u64::decode(input)? }),
-            8 => Step::decode(input).map(Request::Reshard),
-            9 => ScriptStep::decode(input).map(Request::Script),
-            10 => Ok(Request::Follow { step: Wire::decode(input)?, quota_bytes: u64::decode(input)? }),
-            11 => Wire::decode(input).map(Request::Mark),
-            12 => Wire::decode(input).map(Request::Fallback),
-            13 => Wire::decode(input).map(Request::Part),
-            14 => Wire::decode(input).map(Request::Assembled),
-            tag => Err(WireError::Tag { what: "Redis request", tag }),
-        }
-    }
-}
+types::wire_enum!(Request as "Redis request" {
+    0 => Batch(batch),
+    1 => Unblock(client),
+    2 => Disconnect(client),
+    3 => KeepAlive(origin),
+    4 => Touch(keys),
+    5 => Tick,
+    6 => Memcached(batch),
+    7 => Import { import, quota_bytes },
+    8 => Reshard(step),
+    9 => Script(step),
+    10 => Follow { step, quota_bytes },
+    11 => Mark(mark),
+    12 => Fallback(step),
+    13 => Part(part),
+    14 => Assembled(assembled),
+});

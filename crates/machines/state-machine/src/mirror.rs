@@ -231,53 +231,17 @@ impl Mirroring {
     }
 }
 
-impl Wire for Mode {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Mode::Writable => out.push(0),
-            Mode::Frozen => out.push(1),
-            Mode::Copying(chunks) => {
-                out.push(2);
-                chunks.encode(out);
-            }
-            Mode::Following => out.push(3),
-        }
-    }
+types::wire_enum!(Mode as "mode of a mirror" {
+    0 => Writable,
+    1 => Frozen,
+    2 => Copying(chunks),
+    3 => Following,
+});
 
-    fn decode(input: &mut Reader) -> Result<Mode, WireError> {
-        match u8::decode(input)? {
-            0 => Ok(Mode::Writable),
-            1 => Ok(Mode::Frozen),
-            2 => u64::decode(input).map(Mode::Copying),
-            3 => Ok(Mode::Following),
-            tag => Err(WireError::Tag { what: "mode of a mirror", tag }),
-        }
-    }
-}
-
-impl Wire for MirrorCommand {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            MirrorCommand::SetRole(role) => {
-                out.push(0);
-                role.encode(out);
-            }
-            MirrorCommand::Step(number, action) => {
-                out.push(1);
-                number.encode(out);
-                action.encode(out);
-            }
-        }
-    }
-
-    fn decode(input: &mut Reader) -> Result<MirrorCommand, WireError> {
-        match u8::decode(input)? {
-            0 => StoredRole::decode(input).map(MirrorCommand::SetRole),
-            1 => Ok(MirrorCommand::Step(Wire::decode(input)?, Wire::decode(input)?)),
-            tag => Err(WireError::Tag { what: "command of a mirror", tag }),
-        }
-    }
-}
+types::wire_enum!(MirrorCommand as "command of a mirror" {
+    0 => SetRole(role),
+    1 => Step(number, action),
+});
 
 impl Wire for Action {
     fn encode(&self, out: &mut Vec<u8>) {

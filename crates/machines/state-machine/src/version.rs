@@ -179,6 +179,14 @@ pub enum Feature {
     Logouts,
     /// Members send each other conditions with their restricted names, and remove those for each reader.
     RestrictedConditions,
+    /// A Redis shard checks what a command would add whatever `althing-check-growth` says, and refuses to turn that off.
+    GrowthAlwaysChecked,
+    /// The replicas of an eventual keyspace tell each other how many members or fields a key has, without sending the key.
+    EventualCounts,
+    /// The parts of a large Redis request do not count as used memory, so other writes are not refused and no key is evicted for them.
+    BufferedParts,
+    /// A sweep packs the markers of finished transactions into shared rows of the database's table, which 0.8.0 cannot read.
+    PackedMarkers,
 }
 
 /// Begins the command that raises a group's version. No machine's command begins with its first byte.
@@ -189,6 +197,8 @@ impl Version {
     pub const UNBOUND: Version = Version(0);
     /// The version of a group whose log names none. It added the catalog of keyspaces.
     pub const BASE: Version = Version(1);
+    /// The oldest version at which a group serves clients: that of the last release. Older data is raised to it first.
+    pub const OLDEST_SERVED: Version = Version(7);
     /// The highest version that this program supports.
     pub const SUPPORTED: Version = Version(8);
 
@@ -304,6 +314,10 @@ impl Feature {
             Feature::GrantsNameKeyspace
             | Feature::Logouts
             | Feature::RestrictedConditions
+            | Feature::GrowthAlwaysChecked
+            | Feature::EventualCounts
+            | Feature::BufferedParts
+            | Feature::PackedMarkers
             | Feature::CompactingImports
             | Feature::RememberedFallbacks
             | Feature::ZooKeeperForks

@@ -55,14 +55,8 @@ pub(crate) fn revocations(path: &Path) -> Result<Revocations, TlsError> {
 
 /// Returns PEM without what editors and `cat` add: UTF-16, byte order marks, indentation, and a missing line end between two files.
 pub fn clean_pem(bytes: &[u8]) -> String {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        String::from_utf16_lossy(&bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
-    };
-    let text = match bytes {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
-        _ => String::from_utf8_lossy(bytes).into_owned(),
-    };
+    // Text around the blocks may be in any encoding. UTF-32 gives no text, so the caller reports that the file has no PEM.
+    let text = text_encoding::decode_lossy(bytes).unwrap_or_default();
     let text = text.replace('\u{feff}', "").replace("----------BEGIN ", "-----\n-----BEGIN ");
     text.split(['\r', '\n'])
         .map(str::trim)

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_machine::{Command, LeaseId, Lessor};
-use types::{Reader, Time, Wire, WireError};
+use types::{Time, Wire};
 
 /// What is asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,47 +57,17 @@ impl LeaseQuestion {
     }
 }
 
-impl Wire for LeaseQuestion {
-    fn encode(&self, out: &mut Vec<u8>) {
-        let (tag, id) = match self {
-            LeaseQuestion::Renew(id) => (0, id),
-            LeaseQuestion::Remaining(id) => (1, id),
-        };
-        out.push(tag);
-        id.encode(out);
-    }
-    fn decode(input: &mut Reader) -> Result<Self, WireError> {
-        match (u8::decode(input)?, LeaseId::decode(input)?) {
-            (0, id) => Ok(LeaseQuestion::Renew(id)),
-            (1, id) => Ok(LeaseQuestion::Remaining(id)),
-            (tag, _) => Err(WireError::Tag { what: "lease question", tag }),
-        }
-    }
-}
+types::wire_enum!(LeaseQuestion as "lease question" {
+    0 => Renew(id),
+    1 => Remaining(id),
+});
 
-impl Wire for LeaseAnswer {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            LeaseAnswer::NotLeader => out.push(0),
-            LeaseAnswer::Unknown => out.push(1),
-            LeaseAnswer::Checkpointed => out.push(3),
-            LeaseAnswer::Lease { ttl_seconds, remaining_ms } => {
-                out.push(2);
-                ttl_seconds.encode(out);
-                remaining_ms.encode(out);
-            }
-        }
-    }
-    fn decode(input: &mut Reader) -> Result<Self, WireError> {
-        Ok(match u8::decode(input)? {
-            0 => LeaseAnswer::NotLeader,
-            1 => LeaseAnswer::Unknown,
-            2 => LeaseAnswer::Lease { ttl_seconds: i64::decode(input)?, remaining_ms: u64::decode(input)? },
-            3 => LeaseAnswer::Checkpointed,
-            tag => return Err(WireError::Tag { what: "lease answer", tag }),
-        })
-    }
-}
+types::wire_enum!(LeaseAnswer as "lease answer" {
+    0 => NotLeader,
+    1 => Unknown,
+    2 => Lease { ttl_seconds, remaining_ms },
+    3 => Checkpointed,
+});
 
 /// A lease's times, as its leader knows them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

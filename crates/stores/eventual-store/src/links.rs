@@ -18,7 +18,7 @@ use transport::{
     PeersConfig, Purpose, Roster, UNSIGNED, introduction_frame,
 };
 use types::sync::IgnorePoison;
-use types::{NodeId, Reader, Time, Wire, WireError};
+use types::{NodeId, Time, Wire};
 
 use crate::core_thread::Input;
 use crate::error::{Fault, FaultCell};
@@ -169,25 +169,7 @@ impl LinkEvents for LinkObserver {
     }
 }
 
-impl Wire for PeerMessage {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            PeerMessage::Gossip(packet) => {
-                out.push(0);
-                packet.encode(out);
-            }
-            PeerMessage::Replication(message) => {
-                out.push(1);
-                message.encode(out);
-            }
-        }
-    }
-
-    fn decode(input: &mut Reader) -> Result<PeerMessage, WireError> {
-        match u8::decode(input)? {
-            0 => Wire::decode(input).map(PeerMessage::Gossip),
-            1 => Wire::decode(input).map(PeerMessage::Replication),
-            tag => Err(WireError::Tag { what: "message of an eventual keyspace", tag }),
-        }
-    }
-}
+types::wire_enum!(PeerMessage as "message of an eventual keyspace" {
+    0 => Gossip(packet),
+    1 => Replication(message),
+});

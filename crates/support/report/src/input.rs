@@ -1,14 +1,12 @@
 //! Reads files and standard input the way editors and shells save them, up to a size limit.
-//!
-//! Text is UTF-8 or UTF-16 (what Windows PowerShell's `>` writes), with or without a byte order mark. Other encodings
-//! are refused rather than guessed.
 
 use std::fs::File;
 use std::io::{self, BufRead, Read};
 use std::path::Path;
 
-use encoding_rs::{DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::UTF_8;
 use encoding_rs_io::DecodeReaderBytesBuilder;
+pub use text_encoding::line_count;
 
 use crate::output::size;
 
@@ -24,17 +22,9 @@ pub enum InputError {
         /// The limit.
         bytes_max: u64,
     },
-    /// The bytes are not valid in the encoding that was detected.
-    #[error("line {line} is not valid {encoding}: save it as UTF-8")]
-    Malformed {
-        /// The first bad line, from 1.
-        line: usize,
-        /// The encoding's name.
-        encoding: &'static str,
-    },
-    /// The byte order mark is that of UTF-32.
-    #[error("the UTF-32 encoding is not supported: save it as UTF-8")]
-    Utf32,
+    /// The bytes are not text.
+    #[error(transparent)]
+    Text(#[from] text_encoding::TextError),
 }
 
 /// Reads a text file. The result has no byte order mark, and its lines end in `\n` whether they ended in LF, CRLF or CR.
@@ -61,14 +51,7 @@ pub fn read_bytes(input: impl Read, bytes_max: u64) -> Result<Vec<u8>, InputErro
 /// # Errors
 /// The bytes are neither UTF-8 nor UTF-16.
 pub fn decode(bytes: &[u8]) -> Result<String, InputError> {
-    let encoding = detect(bytes)?;
-    let mut decoder = encoding.new_decoder_with_bom_removal();
-    let capacity = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
-    let mut text = String::with_capacity(capacity.unwrap_or_default());
-    match decoder.decode_to_string_without_replacement(bytes, &mut text, true) {
-        (DecoderResult::InputEmpty, _) => Ok(text),
-        _ => Err(InputError::Malformed { line: line_count(&text), encoding: encoding.name() }),
-    }
+    Ok(text_encoding::decode(bytes)?)
 }
 
 /// Converts a stream of any length to UTF-8 without a byte order mark. The caller still has to validate UTF-8.
@@ -76,24 +59,9 @@ pub fn decode(bytes: &[u8]) -> Result<String, InputError> {
 /// # Errors
 /// Reading fails, or the stream is UTF-32.
 pub fn decode_stream(mut input: impl BufRead) -> Result<impl BufRead, InputError> {
-    let encoding = Some(detect(input.fill_buf()?)?).filter(|encoding| *encoding != UTF_8);
+    let encoding = Some(text_encoding::encoding_of(input.fill_buf()?)?).filter(|encoding| *encoding != UTF_8);
     let mut decoder = DecodeReaderBytesBuilder::new();
     Ok(io::BufReader::new(decoder.encoding(encoding).utf8_passthru(true).strip_bom(true).build(input)))
-}
-
-/// The number of the line on which `text` ends, from 1, for any kind of line end.
-pub fn line_count(text: &str) -> usize {
-    1 + text.matches(['\n', '\r']).count() - text.matches("\r\n").count()
-}
-
-fn detect(start: &[u8]) -> Result<&'static Encoding, InputError> {
-    match start {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(InputError::Utf32),
-        // Without a mark, UTF-16 shows in the zero bytes of its first two ASCII characters.
-        [0xff, 0xfe, ..] | [1..0x80, 0, 1..0x80, 0, ..] => Ok(UTF_16LE),
-        [0xfe, 0xff, ..] | [0, 1..0x80, 0, 1..0x80, ..] => Ok(UTF_16BE),
-        _ => Ok(UTF_8),
-    }
 }
 
 #[cfg(test)]

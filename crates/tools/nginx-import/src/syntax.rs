@@ -130,14 +130,9 @@ impl Reader<'_> {
             .and_then(|file| input::read_bytes(file, self.bytes_left));
         let bytes = bytes.map_err(|error| error.to_string())?;
         self.bytes_left -= bytes.len() as u64;
-        let text = match input::decode(&bytes) {
-            // A comment may be in any encoding. The lexer refuses a word that was not UTF-8.
-            Err(InputError::Malformed { encoding: "UTF-8", .. }) => {
-                String::from_utf8_lossy(&bytes).into_owned()
-            }
-            decoded => decoded.map_err(|error| error.to_string())?,
-        };
-        Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
+        // A comment may be in any encoding. The lexer refuses a word that has bad bytes.
+        let text = text_encoding::decode_lossy(&bytes).map_err(|error| error.to_string())?;
+        Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
     }
 
     fn block(

@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use types::{Reader, Wire, WireError};
-
 use super::followers::Followers;
 use super::role::{Change, Phase, Role};
 use super::succession::Successor;
@@ -95,34 +93,19 @@ impl Role {
     }
 }
 
-impl Wire for Standing {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Standing::Unknown => out.push(0),
-            Standing::Follows => out.push(1),
-            Standing::Forcing => out.push(2),
-            Standing::Succeeded(successor) => {
-                out.push(3);
-                successor.encode(out);
-            }
-        }
-    }
-
-    fn decode(input: &mut Reader) -> Result<Standing, WireError> {
-        match u8::decode(input)? {
-            0 => Ok(Standing::Unknown),
-            1 => Ok(Standing::Follows),
-            2 => Ok(Standing::Forcing),
-            3 => Successor::decode(input).map(Standing::Succeeded),
-            tag => Err(WireError::Tag { what: "standing of a mirror", tag }),
-        }
-    }
-}
+types::wire_enum!(Standing as "standing of a mirror" {
+    0 => Unknown,
+    1 => Follows,
+    2 => Forcing,
+    3 => Succeeded(successor),
+});
 
 #[cfg(test)]
 mod tests {
     use super::super::followers::tests::followed_by;
     use super::super::role::tests::{NEXT_TIMELINE, TIMELINE, WEST, east, promoted_west, urls, west};
+    use types::Wire;
+
     use super::*;
 
     const SUCCESSOR: Successor = Successor { timeline: NEXT_TIMELINE, forced_at_ms: None };

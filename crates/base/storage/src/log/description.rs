@@ -172,38 +172,13 @@ fn decode_meta(input: &mut Reader) -> Result<SlotState<Bytes>, WireError> {
     }
 }
 
-impl Wire for BatchOp {
-    fn encode(&self, out: &mut Vec<u8>) {
-        let (tag, slot) = match *self {
-            BatchOp::Put { slot, .. } => (1u8, slot),
-            BatchOp::TruncateFrom(slot) => (2, slot),
-            BatchOp::CompactTo(slot) => (3, slot),
-            BatchOp::ResetTo(slot) => (4, slot),
-            BatchOp::Mark { next, .. } => (5, next),
-        };
-        tag.encode(out);
-        slot.encode(out);
-        if let BatchOp::Put { len, crc, .. } = self {
-            len.encode(out);
-            crc.encode(out);
-        }
-        if let BatchOp::Mark { mark, .. } = self {
-            mark.encode(out);
-        }
-    }
-
-    fn decode(input: &mut Reader) -> Result<Self, WireError> {
-        let (tag, slot) = (u8::decode(input)?, Slot::decode(input)?);
-        match tag {
-            1 => Ok(BatchOp::Put { slot, len: u32::decode(input)?, crc: u32::decode(input)? }),
-            2 => Ok(BatchOp::TruncateFrom(slot)),
-            3 => Ok(BatchOp::CompactTo(slot)),
-            4 => Ok(BatchOp::ResetTo(slot)),
-            5 => Ok(BatchOp::Mark { mark: JournalMark::decode(input)?, next: slot }),
-            tag => Err(WireError::Tag { what: "log operation", tag }),
-        }
-    }
-}
+types::wire_enum!(BatchOp as "log operation" {
+    1 => Put { slot, len, crc },
+    2 => TruncateFrom(slot),
+    3 => CompactTo(slot),
+    4 => ResetTo(slot),
+    5 => Mark { next, mark },
+});
 
 #[cfg(test)]
 mod tests {

@@ -1,7 +1,6 @@
 //! The commands of a branch, and their encoding.
 
 use bytes::Bytes;
-use types::{Reader, Wire, WireError};
 
 use crate::Revision;
 
@@ -87,36 +86,9 @@ types::wire_fields! {
     BranchWrite { key, value }
 }
 
-impl Wire for BranchCommand {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            BranchCommand::Prepare(prepare) => {
-                out.push(PREPARE);
-                prepare.encode(out);
-            }
-            BranchCommand::Finish { id, commits } => {
-                out.push(FINISH);
-                id.encode(out);
-                commits.encode(out);
-            }
-            BranchCommand::Commit(prepare) => {
-                out.push(COMMIT);
-                prepare.encode(out);
-            }
-            BranchCommand::Forget(ids) => {
-                out.push(FORGET);
-                ids.encode(out);
-            }
-        }
-    }
-
-    fn decode(input: &mut Reader) -> Result<BranchCommand, WireError> {
-        Ok(match u8::decode(input)? {
-            PREPARE => BranchCommand::Prepare(Prepare::decode(input)?),
-            FINISH => BranchCommand::Finish { id: Bytes::decode(input)?, commits: bool::decode(input)? },
-            COMMIT => BranchCommand::Commit(Prepare::decode(input)?),
-            FORGET => BranchCommand::Forget(Vec::decode(input)?),
-            tag => return Err(WireError::Tag { what: "branch command", tag }),
-        })
-    }
-}
+types::wire_enum!(BranchCommand as "branch command" {
+    PREPARE => Prepare(prepare),
+    FINISH => Finish { id, commits },
+    COMMIT => Commit(prepare),
+    FORGET => Forget(ids),
+});

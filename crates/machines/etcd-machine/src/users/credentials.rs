@@ -1,7 +1,5 @@
 //! What a user can log in with besides its password: lasting tokens, and the old password during a rotation.
 
-use types::{Reader, Wire, WireError};
-
 use super::{Secret, User};
 
 /// How many tokens one user may have.
@@ -144,38 +142,9 @@ types::wire_fields! {
     OldPassword { hash, replaced_at }
 }
 
-impl Wire for CredentialChange {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            CredentialChange::RotatePassword(hash) => {
-                out.push(1);
-                hash.encode(out);
-            }
-            CredentialChange::DiscardOldPassword => out.push(2),
-            CredentialChange::AddToken { name, hash, created } => {
-                out.push(3);
-                name.encode(out);
-                hash.encode(out);
-                created.encode(out);
-            }
-            CredentialChange::RevokeToken(name) => {
-                out.push(4);
-                name.encode(out);
-            }
-        }
-    }
-
-    fn decode(input: &mut Reader) -> Result<CredentialChange, WireError> {
-        Ok(match u8::decode(input)? {
-            1 => CredentialChange::RotatePassword(Secret::decode(input)?),
-            2 => CredentialChange::DiscardOldPassword,
-            3 => CredentialChange::AddToken {
-                name: String::decode(input)?,
-                hash: Secret::decode(input)?,
-                created: u64::decode(input)?,
-            },
-            4 => CredentialChange::RevokeToken(String::decode(input)?),
-            tag => return Err(WireError::Tag { what: "change of credentials", tag }),
-        })
-    }
-}
+types::wire_enum!(CredentialChange as "change of credentials" {
+    1 => RotatePassword(hash),
+    2 => DiscardOldPassword,
+    3 => AddToken { name, hash, created },
+    4 => RevokeToken(name),
+});

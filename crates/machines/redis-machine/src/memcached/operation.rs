@@ -230,48 +230,20 @@ impl Wire for Expiry {
     }
 }
 
-impl Wire for Mode {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.push(*self as u8);
-    }
+types::wire_enum!(Mode as "memcached mode" {
+    0 => Set,
+    1 => Add,
+    2 => Replace,
+    3 => Append,
+    4 => Prepend,
+});
 
-    fn decode(input: &mut Reader) -> Result<Self, WireError> {
-        let tag = u8::decode(input)?;
-        let modes = [Mode::Set, Mode::Add, Mode::Replace, Mode::Append, Mode::Prepend];
-        modes.get(usize::from(tag)).copied().ok_or(WireError::Tag { what: "memcached mode", tag })
-    }
-}
-
-impl Wire for Action {
-    fn encode(&self, out: &mut Vec<u8>) {
-        fn tagged(tag: u8, body: &impl Wire, out: &mut Vec<u8>) {
-            out.push(tag);
-            body.encode(out);
-        }
-        match self {
-            Action::Get(get) => tagged(0, get, out),
-            Action::Store(store) => tagged(1, store, out),
-            Action::Delete(delete) => tagged(2, delete, out),
-            Action::Count(count) => tagged(3, count, out),
-            Action::Flush(delay) => tagged(4, delay, out),
-            Action::LimitMemory(limit) => tagged(5, limit, out),
-            Action::Join(store, bytes_max) => {
-                tagged(6, store, out);
-                bytes_max.encode(out);
-            }
-        }
-    }
-
-    fn decode(input: &mut Reader) -> Result<Self, WireError> {
-        match u8::decode(input)? {
-            0 => Get::decode(input).map(Action::Get),
-            1 => Store::decode(input).map(Action::Store),
-            2 => Delete::decode(input).map(Action::Delete),
-            3 => Count::decode(input).map(Action::Count),
-            4 => Expiry::decode(input).map(Action::Flush),
-            5 => u32::decode(input).map(Action::LimitMemory),
-            6 => Ok(Action::Join(Store::decode(input)?, u32::decode(input)?)),
-            tag => Err(WireError::Tag { what: "memcached action", tag }),
-        }
-    }
-}
+types::wire_enum!(Action as "memcached action" {
+    0 => Get(get),
+    1 => Store(store),
+    2 => Delete(delete),
+    3 => Count(count),
+    4 => Flush(delay),
+    5 => LimitMemory(limit),
+    6 => Join(store, bytes_max),
+});

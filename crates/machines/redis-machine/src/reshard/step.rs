@@ -1,7 +1,6 @@
 //! What a reshard sends through the logs of the shards, and what they answer.
 
 use bytes::Bytes;
-use types::{Reader, Wire, WireError};
 
 use super::slot_set::{SlotRange, SlotSet};
 use crate::request::Commands;
@@ -110,46 +109,14 @@ types::wire_fields! {
     Report { is_accepted, epoch, owned, outgoing, incoming, now_ms }
 }
 
-impl Wire for Step {
-    fn encode(&self, out: &mut Vec<u8>) {
-        fn tagged(tag: u8, body: &impl Wire, out: &mut Vec<u8>) {
-            out.push(tag);
-            body.encode(out);
-        }
-        match self {
-            Step::Inspect => out.push(0),
-            Step::Seed(commands) => tagged(1, commands, out),
-            Step::Assign { epoch, slots } => {
-                tagged(2, epoch, out);
-                slots.encode(out);
-            }
-            Step::Freeze { epoch, slots } => {
-                tagged(3, epoch, out);
-                slots.encode(out);
-            }
-            Step::Load(chunk) => tagged(4, chunk, out),
-            Step::Release(attempt) => tagged(5, attempt, out),
-            Step::Activate { attempt, now_ms } => {
-                tagged(6, attempt, out);
-                now_ms.encode(out);
-            }
-            Step::Share(share) => tagged(7, share, out),
-            Step::Surrender(attempt) => tagged(8, attempt, out),
-        }
-    }
-
-    fn decode(input: &mut Reader) -> Result<Step, WireError> {
-        Ok(match u8::decode(input)? {
-            0 => Step::Inspect,
-            1 => Step::Seed(Wire::decode(input)?),
-            2 => Step::Assign { epoch: Wire::decode(input)?, slots: Wire::decode(input)? },
-            3 => Step::Freeze { epoch: Wire::decode(input)?, slots: Wire::decode(input)? },
-            4 => Step::Load(Wire::decode(input)?),
-            5 => Step::Release(Wire::decode(input)?),
-            6 => Step::Activate { attempt: Wire::decode(input)?, now_ms: Wire::decode(input)? },
-            7 => Step::Share(Wire::decode(input)?),
-            8 => Step::Surrender(Wire::decode(input)?),
-            tag => return Err(WireError::Tag { what: "step of a reshard", tag }),
-        })
-    }
-}
+types::wire_enum!(Step as "step of a reshard" {
+    0 => Inspect,
+    1 => Seed(commands),
+    2 => Assign { epoch, slots },
+    3 => Freeze { epoch, slots },
+    4 => Load(chunk),
+    5 => Release(attempt),
+    6 => Activate { attempt, now_ms },
+    7 => Share(share),
+    8 => Surrender(attempt),
+});

@@ -165,26 +165,9 @@ impl Wire for Credentials {
     }
 }
 
-impl Wire for Rights {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Rights::Unrestricted => out.push(0),
-            Rights::Superuser => out.push(1),
-            Rights::Paths(grants) => {
-                out.push(2);
-                grants.encode(out);
-            }
-            Rights::Nothing => out.push(3),
-        }
-    }
-
-    fn decode(input: &mut Reader) -> Result<Rights, WireError> {
-        match u8::decode(input)? {
-            0 => Ok(Rights::Unrestricted),
-            1 => Ok(Rights::Superuser),
-            2 => Wire::decode(input).map(Rights::Paths),
-            3 => Ok(Rights::Nothing),
-            tag => Err(WireError::Tag { what: "rights", tag }),
-        }
-    }
-}
+types::wire_enum!(Rights as "rights" {
+    0 => Unrestricted,
+    1 => Superuser,
+    2 => Paths(grants),
+    3 => Nothing,
+});
