@@ -23,7 +23,9 @@ const RELEASED_NAMES: &[(&str, &str)] = &[
     ("saga_service", "dtm"),
     ("trace_service", "traces"),
     ("trace_spans", "spans"),
+    ("transaction_outbox", "coordinator::outbox"),
     ("transaction_service", "coordinator"),
+    ("transaction_sql", "coordinator::sql"),
     ("zookeeper_port", "zookeeper"),
 ];
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 use http::StatusCode;
 use service_kit::ApiError;
 use tokio::time::Instant;
+use transaction_contract::operation::Target;
 
 use crate::limits::OPEN_MAX;
-use crate::operation::Target;
 use crate::record::Record;
 
 /// With fewer open transactions, no share can be exhausted.
@@ -86,7 +86,7 @@ fn refusal(count: usize, what: &str) -> ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::xid::{Attempt, TransactionId};
+    use transaction_contract::xid::{Attempt, TransactionId};
 
     #[test]
     fn each_failing_participant_and_greedy_user_leaves_room() {

@@ -6,11 +6,11 @@
 use std::sync::{Mutex, MutexGuard};
 
 use service_kit::fork::{Fork, History, HistoryId, Position, Relation};
+use transaction_contract::xid::TransactionId;
 use transaction_recovery::{End, Horizon, Relatives};
 use types::sync::lock;
 
 use crate::fence::Fence;
-use crate::xid::TransactionId;
 
 pub struct Ancestry {
     history: History,

@@ -2,9 +2,10 @@
 
 use std::io;
 
+use transaction_contract::xid::Xid;
+
 use crate::record::{Record, State};
 use crate::rows::OPEN;
-use crate::xid::Xid;
 
 /// The range of keys in `system` with the transactions that are not finished.
 pub fn open_records() -> (&'static str, String) {
@@ -29,7 +30,7 @@ pub fn committed_branches(key: &[u8], value: &[u8]) -> io::Result<Option<String>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::xid::Attempt;
+    use transaction_contract::xid::Attempt;
 
     const KEY: &[u8] = b"coordinator/v1/open/t1";
 

@@ -10,16 +10,16 @@ use atomic_commit::Outcome;
 use futures_util::future::join_all;
 use service_kit::ApiError;
 use sim_hooks::{planted, reached};
+use transaction_contract::operation::Target;
+use transaction_contract::participant::{BranchError, Trace, within_timeout};
+use transaction_contract::xid::TransactionId;
 
 use crate::api::message::unknown_outcome;
 use crate::limits::BRANCHES_MAX;
 use crate::live::Live;
-use crate::operation::Target;
-use crate::participant::{BranchError, Trace, within_timeout};
 use crate::record::{BranchState, Record};
 use crate::term::Term;
 use crate::twins;
-use crate::xid::TransactionId;
 
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 

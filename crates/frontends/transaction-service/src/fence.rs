@@ -5,10 +5,10 @@ use serde::{Deserialize, Serialize};
 use service_kit::fork::{self, Fork};
 use service_kit::{ApiError, Feature, Host, Store, ops};
 use sim_hooks::planted;
+use transaction_contract::xid::Attempt;
 use transaction_recovery::Progress;
 
 use crate::rows;
-use crate::xid::Attempt;
 
 /// Limits [`Fence::earlier`], which enlarges every write of records.
 const EARLIER_EPOCHS_MAX: usize = 4;

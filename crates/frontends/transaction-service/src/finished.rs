@@ -12,6 +12,7 @@ use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Store, cluster_time, ops};
 use sim_hooks::knob;
+use transaction_contract::xid::TransactionId;
 use transaction_recovery::{Clocks, End as EndedAt, Horizon};
 use types::ColdSort;
 
@@ -21,7 +22,6 @@ use crate::record::Record;
 use crate::record_writer::End;
 use crate::rows;
 use crate::term::Term;
-use crate::xid::TransactionId;
 
 knob! {
     /// How often expired records are removed.
@@ -287,9 +287,9 @@ mod tests {
     use types::Rng;
 
     use super::*;
-    use crate::operation::Target;
     use crate::record::{BranchRecord, Event, State};
-    use crate::xid::{Attempt, digest};
+    use transaction_contract::operation::Target;
+    use transaction_contract::xid::{Attempt, digest};
 
     #[sim_test::test]
     async fn both_forms_are_found_listed_and_expired_and_the_last_end_counts() {

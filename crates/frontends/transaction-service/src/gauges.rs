@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use serving::health::{Condition, Report};
 use serving::prometheus::{Text, quoted};
+use transaction_contract::operation::Target;
+use transaction_contract::row::now_ms;
 
-use crate::operation::Target;
-use crate::outbox;
 use crate::overdue;
-use crate::record::now_ms;
 use crate::term::Term;
 
 const LIST_OPEN: &str = "althing tx list --open";
@@ -30,7 +29,7 @@ pub fn write(term: Option<&Term>, text: &mut Text) {
         open.iter().filter(|live| live.record().needs_operator()).count()
             + term.map_or(0, |term| term.unreadable().len()),
     );
-    outbox::write_metrics(term.map(|term| &term.outbox), text);
+    transaction_outbox::write_metrics(term.map(|term| &*term.outbox), text);
     let name = "althing_transaction_oldest_prepared_seconds";
     text.family(name, "gauge", "Age of a participant's oldest prepared branch; 0 if it has none.");
     for (target, age) in term.map(oldest_prepared).unwrap_or_default() {
@@ -78,7 +77,7 @@ pub fn report_health(term: &Term, report: &mut Report) {
             report.add(for_users_of(target, condition, what));
         }
     }
-    outbox::report_health(term, report);
+    transaction_outbox::report_health(&term.outbox, report);
     overdue::report_health(term, report);
     for (target, age) in oldest_prepared(term).into_iter().filter(|(_, age)| *age > PREPARED_AGE_MAX) {
         report.add(stays_prepared(term, &target, age));

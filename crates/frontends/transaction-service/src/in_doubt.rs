@@ -7,36 +7,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use serde::Deserialize;
 use service_kit::fork::{BranchInDoubt, OpenWork, PendingScan, ResumeAction, WorkInDoubt};
-use service_kit::outbox::{Destination, Queued};
-use service_kit::{ApiError, StoreError, ops};
+use service_kit::outbox::Destination;
+use service_kit::{ApiError, StoreError};
+use transaction_contract::operation::Target;
+use transaction_contract::xid::TransactionId;
+use transaction_outbox::held::{self, TOPIC, has_held_messages};
 use transaction_recovery::{Decision, Evidence, Order, Refusal};
 
 use crate::evidence::{self, Findings};
 use crate::live::{Live, Resolution};
-use crate::operation::Target;
-use crate::outbox::set_aside;
-use crate::participant::BranchError;
 use crate::record::{BranchRecord, BranchState, Record, State};
 use crate::recovery::decision_of;
 use crate::routes::Coordinator;
 use crate::rows;
 use crate::term::{Known, Term};
-use crate::xid::TransactionId;
 
 pub const TRANSACTION: &str = "tx/";
-pub const TOPIC: &str = "topic/";
 
 enum Work {
     Transaction(Arc<Live>),
     Topic(Destination),
-}
-
-/// The part of a message's row that tells in which history it was published.
-#[derive(Deserialize)]
-struct MessageRow {
-    origin: u64,
 }
 
 impl OpenWork for Coordinator {
@@ -53,7 +44,7 @@ impl OpenWork for Coordinator {
         destinations.extend(term.outbox.set_aside_counts().keys().map(|it| it.destination()));
         for destination in &destinations {
             if let Destination::Topic(topic) = destination
-                && has_held_messages(&term, destination)?
+                && has_held_messages(&term.outbox, destination)?
             {
                 names.push(format!("{TOPIC}{topic}"));
             }
@@ -86,9 +77,7 @@ impl OpenWork for Coordinator {
                 Work::Topic(_) if matches!(action, ResumeAction::Rollback | ResumeAction::Forget) => Err(
                     ApiError::conflict("its messages are committed; `althing tx outbox discard` drops them"),
                 ),
-                Work::Topic(topic) => {
-                    Ok(term.store.write(vec![ops::put(rows::resumed(&topic), "")]).await.map(drop)?)
-                }
+                Work::Topic(topic) => held::resume(&term.outbox, &topic).await,
             }
         })
     }
@@ -132,22 +121,10 @@ pub fn pending_scans(term: &Term) -> Result<Vec<PendingScan>, ApiError> {
     Ok(pending.into_iter().map(scan).collect())
 }
 
-/// Refuses to deliver a message that is in doubt.
-pub fn check_message(term: &Term, queued: &Queued) -> Result<(), BranchError> {
-    if queued.origin != term.origin()
-        && is_held(term, &queued.message.destination).map_err(BranchError::unavailable)?
-    {
-        return Err(BranchError::unavailable(
-            "the next message is in doubt since the cluster went back in time; see `althing fork list`",
-        ));
-    }
-    Ok(())
-}
-
 fn find(term: &Term, name: &str) -> Result<Option<Work>, ApiError> {
     if let Some(topic) = name.strip_prefix(TOPIC) {
         let topic = Destination::Topic(topic.to_owned());
-        return Ok(has_held_messages(term, &topic)?.then_some(Work::Topic(topic)));
+        return Ok(has_held_messages(&term.outbox, &topic)?.then_some(Work::Topic(topic)));
     }
     let id = name.strip_prefix(TRANSACTION).and_then(|id| TransactionId::try_from(id.to_owned()).ok());
     let Some(id) = id else { return Ok(None) };
@@ -248,23 +225,4 @@ fn explain(refusal: Refusal, findings: &Findings) -> String {
             format!("it may have committed in {target}, which cannot be read ({error}); {FORCE}")
         }
     }
-}
-
-/// Whether messages from before the fork would be in doubt at this destination.
-fn is_held(term: &Term, destination: &Destination) -> Result<bool, StoreError> {
-    let resumed_at = term.store.get_local(rows::resumed(destination))?.map_or(0, |row| row.mod_revision);
-    Ok(matches!(destination, Destination::Topic(_)) && resumed_at < term.store.in_doubt_below()?)
-}
-
-/// An unreadable message is not delivered anyway, and the relay reports it.
-pub fn has_held_messages(term: &Term, topic: &Destination) -> Result<bool, StoreError> {
-    if !is_held(term, topic)? {
-        return Ok(false);
-    }
-    let oldest = term.store.page_local(ops::prefix_range(rows::messages_of(topic)), 1)?;
-    let (_, legacy) = term.store.range_local(&ops::prefix_range(rows::OUTBOX))?;
-    let mut legacy = legacy.kvs.iter().flat_map(rows::decode::<Queued>);
-    Ok(oldest.iter().flat_map(rows::decode::<MessageRow>).any(|row| row.origin != term.origin())
-        || set_aside::has_other_origin(term, topic)?
-        || legacy.any(|it| it.origin != term.origin() && it.message.destination == *topic))
 }

@@ -8,14 +8,14 @@ use service_kit::{ApiError, Host, Store};
 use sim_hooks::reached;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use transaction_contract::xid::TransactionId;
+use transaction_outbox::{Appender, Outlets, Publisher};
 
 use crate::fence::Fence;
 use crate::metrics::Metrics;
-use crate::outbox::{self, Appender, Outlets};
 use crate::record::Record;
-use crate::record_writer::{Publisher, RecordWriter};
+use crate::record_writer::RecordWriter;
 use crate::term::Term;
-use crate::xid::TransactionId;
 use crate::{finished, grants, recovery, rows, transaction, twins};
 
 const RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -81,7 +81,7 @@ impl Leader {
         let (_alive, lifetime) = watch::channel(());
         let term = Arc::new(Term::new(self, store.clone(), fence.clone(), writer, lifetime));
         twins::check_before_taking_over(&term).await?;
-        let mut appender = Appender::load(term.clone()).await?;
+        let mut appender = Appender::load(term.outbox.clone()).await?;
         let in_doubt_below = store.in_doubt_below()?;
         for row in open {
             let Ok(mut record) = decode_open(&term, &row).inspect_err(|error| tracing::error!("{error}"))
@@ -105,8 +105,8 @@ impl Leader {
         let _withdraw = Withdraw(self);
         tokio::select! {
             () = write_loop.run(appender) => {}
-            () = outbox::save_cursors(&term) => {}
-            () = outbox::release_drained(&term) => {}
+            () = transaction_outbox::save_cursors(&term.outbox) => {}
+            () = transaction_outbox::release_drained(&term.outbox) => {}
             () = term.panicked.notified() => term.set_failed(),
             () = close_before_hand_over(&term) => {}
             () = recovery::scan_repeatedly(&term) => {}

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use service_kit::{ApiError, Feature};
 use sim_hooks::planted;
+use transaction_contract::marker_table::Kept;
+use transaction_contract::operation::Target;
+use transaction_contract::participant::{Answer, BranchError, InDoubt, Ledger};
+use transaction_contract::xid::{TransactionId, Xid};
 use transaction_recovery::End;
 
-use crate::operation::Target;
-use crate::participant::{Answer, BranchError, InDoubt, Ledger};
 use crate::record::{BranchState, Record};
-use crate::sql::Kept;
 use crate::term::{Known, Term};
-use crate::xid::{TransactionId, Xid};
 use crate::{finished, rows, transaction, twins};
 
 /// How many of the newest finished transactions an audit reads.

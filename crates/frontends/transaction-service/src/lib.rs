@@ -8,6 +8,8 @@
 //!                                                        └───────▶ outbox ──▶ topics, Redis
 //! ```
 //!
+//! The databases are in `transaction-sql`, the outbox in `transaction-outbox`, and what all three share in `transaction-contract`.
+//!
 //! Invariants:
 //! - RecordFirst    A branch is in a durable record before it commits, and, if no scan can list it, before it prepares.
 //! - DurableAnswer  No client is told an outcome that is not durable.
@@ -23,13 +25,9 @@
 //! They are asserted where a record is written (`record_writer`, `term`), and where the driver acts on one. A broken one ends the epoch
 //! (`panics`). A stored record that could break one counts as unreadable.
 
-#![cfg_attr(development, allow(missing_docs, reason = "the simulator sees internal types"))]
-
-mod address;
 mod admission;
 mod ancestry;
 mod api;
-mod decimal;
 mod decisions;
 mod evidence;
 mod fence;
@@ -44,16 +42,12 @@ mod ledger;
 mod limits;
 mod live;
 mod metrics;
-mod operation;
-mod outbox;
+mod outbox_link;
 mod overdue;
 mod pack;
-mod panics;
-mod participant;
 mod participants;
 mod parts;
 mod planted;
-mod raw_json;
 mod record;
 mod record_writer;
 mod recovery;
@@ -64,14 +58,14 @@ mod rows;
 mod service;
 #[cfg(development)]
 pub mod simulated;
-mod sql;
+mod tasks;
 mod term;
 mod transaction;
 mod twins;
 mod work;
-mod xid;
+
+pub use transaction_outbox::{Outlets, RedisOutlet, stored_backlog};
 
 pub use decisions::{committed_branches, open_records};
-pub use outbox::{Outlets, RedisOutlet, stored_backlog};
 pub use routes::Coordinator;
 pub use work::WORK;

@@ -11,9 +11,6 @@ pub const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 /// How soon a client should begin to use a chained transaction. This is added to its time-out.
 pub const CHAIN_WAIT_MAX: Duration = Duration::from_millis(100);
 
-/// For each call to a participant that is repeated if it fails.
-pub const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-
 /// Participants of one transaction.
 pub const BRANCHES_MAX: usize = 16;
 

@@ -12,14 +12,14 @@ use serde::Deserialize;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use trace_spans::{Kind, Span};
+use transaction_contract::operation::{Operation, Target};
+use transaction_contract::participant::{BranchError, ErrorKind, Script};
+use transaction_contract::raw_json::Json;
+use transaction_contract::xid::Xid;
 use types::sync::lock;
 
-use crate::operation::{Operation, Target};
-use crate::participant::{BranchError, ErrorKind, Script};
 use crate::parts::Parts;
-use crate::raw_json::Json;
 use crate::record::{Record, Role};
-use crate::xid::Xid;
 
 pub struct Live {
     /// Its state never runs ahead of what is durable.

@@ -3,13 +3,14 @@
 use ::metrics::{Counter, Histogram};
 use atomic_commit::Outcome;
 use serving::prometheus::Text;
+use std::sync::Arc;
 
 #[derive(Debug, Default)]
 pub struct Metrics {
     pub committed: Counter,
     pub aborted: Counter,
     pub orphans: Counter,
-    pub delivered: Counter,
+    pub delivered: Arc<Counter>,
     pub commit_duration: Histogram<16>,
 }
 

@@ -9,12 +9,12 @@ use std::time::Duration;
 use serving::health::{Condition, Report};
 use sim_hooks::{planted, reached};
 use tokio::time::Instant;
+use transaction_contract::operation::Target;
+use transaction_contract::participant::{BranchError, Participant};
+use transaction_contract::xid::{TransactionId, Xid};
 
-use crate::operation::Target;
-use crate::participant::{BranchError, Participant};
 use crate::term::Term;
 use crate::twins;
-use crate::xid::{TransactionId, Xid};
 
 /// A working application rolls back by itself within this time, and keeps its connection.
 const GRACE: Duration = Duration::from_millis(1500);

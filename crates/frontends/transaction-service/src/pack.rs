@@ -11,10 +11,10 @@ use flate2::Compression;
 use flate2::read::ZlibDecoder;
 use flate2::write::ZlibEncoder;
 use service_kit::ApiError;
+use transaction_contract::xid::TransactionId;
 use types::Wire;
 
 use crate::record::Record;
-use crate::xid::TransactionId;
 
 /// Sequence numbers count microseconds, so a time bucket is about a quarter of a second. This is part of the stored format.
 const TIME_BUCKET_BITS: u32 = 18;

@@ -5,14 +5,14 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use etcd_machine::KeyValue;
 use service_kit::{ApiError, Host, Identity, Store, ops};
+use transaction_contract::operation::Target;
+use transaction_contract::participant::{BranchError, ErrorKind, Participant};
+use transaction_contract::xid::check_name;
 use types::sync::lock;
 
 use crate::keyspace::Keyspaces;
-use crate::operation::Target;
-use crate::participant::{BranchError, ErrorKind, Participant};
 use crate::resource::Resource;
 use crate::rows;
-use crate::xid::check_name;
 
 pub struct Participants {
     host: Host,

@@ -8,9 +8,8 @@ use std::collections::BTreeMap;
 
 use service_kit::ApiError;
 use sim_hooks::{planted, reached};
-
-use crate::participant::{BranchError, ErrorKind};
-use crate::xid::digest;
+use transaction_contract::participant::{BranchError, ErrorKind};
+use transaction_contract::xid::digest;
 
 const PARTS_MAX: usize = 256;
 

@@ -7,13 +7,13 @@ use atomic_commit::Outcome;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use service_kit::outbox::Message;
+use transaction_contract::operation::{Concurrency, ProtocolName, Target};
+use transaction_contract::participant::{BranchError, Ending, InDoubt};
+use transaction_contract::raw_json::Json;
+use transaction_contract::row::now_ms;
+use transaction_contract::xid::{Attempt, TransactionId, Xid};
 
 use crate::evidence::Findings;
-use crate::operation::{Concurrency, ProtocolName, Target};
-use crate::participant::{BranchError, Ending, InDoubt};
-use crate::raw_json::Json;
-use crate::rows;
-use crate::xid::{Attempt, TransactionId, Xid};
 
 /// The receipt of a keyspace branch that has read keys.
 pub const HOLDS_READS: &str = "reads";
@@ -26,6 +26,8 @@ const STORED_RESULTS_DEPTH_MAX: usize = 100;
 
 /// Failures that are retried go on the timeline only while it is shorter than this.
 const TIMELINE_LEN_FOR_RETRIES: usize = 64;
+/// So many messages of a transaction are named on its timeline.
+const NOTED_MESSAGES_MAX: usize = 8;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Record {
@@ -239,6 +241,13 @@ impl Record {
         self.timeline.push(Event { at_ms: now_ms(), event: event.into() });
     }
 
+    pub fn add_message(&mut self, message: Message) {
+        if self.messages.len() < NOTED_MESSAGES_MAX {
+            self.note(format!("added the message {} for {}", message.id, message.destination));
+        }
+        self.messages.push(message);
+    }
+
     /// Notes a failure that will be retried, unless it is the same as last time.
     pub fn note_failure(&mut self, index: usize, error: BranchError) {
         let branch = &mut self.branches[index];
@@ -380,11 +389,6 @@ impl From<Ending> for BranchState {
     }
 }
 
-/// Milliseconds since 1970.
-pub fn now_ms() -> u64 {
-    rows::since_1970().as_millis() as u64
-}
-
 fn is_not_stored(results: &Option<Vec<Json>>) -> bool {
     results.as_ref().is_none_or(|results| {
         results.iter().map(|result| result.text().len()).sum::<usize>() > STORED_RESULTS_BYTES_MAX
@@ -399,6 +403,7 @@ fn is_false(flag: &bool) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::rows;
 
     #[test]
     fn the_stored_format_is_stable() {

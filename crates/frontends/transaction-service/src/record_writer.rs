@@ -14,12 +14,13 @@ use service_kit::{Store, ops};
 use sim_hooks::{knob, reached};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
+use transaction_contract::xid::TransactionId;
+use transaction_outbox::{Published, Publisher};
 use types::assert_invariant;
 
 use crate::fence::Fence;
 use crate::group_commit::{self, ExpectedDecision, GroupCommit, Undecided};
 use crate::record::{Record, State};
-use crate::xid::TransactionId;
 use crate::{finished, rows};
 
 /// What a message adds to a batch besides its body. It also bounds the operations of one write.
@@ -42,6 +43,7 @@ knob! {
 }
 
 /// Queues writes for a [`WriteLoop`].
+#[derive(Clone)]
 pub struct RecordWriter {
     /// As it was raised.
     fence: Fence,
@@ -57,23 +59,6 @@ pub struct End {
     pub is_packed: bool,
     /// The stem that it has used up by committing.
     pub stem: Option<TransactionId>,
-}
-
-/// A message with its position, and the transaction that has published it.
-pub struct Published {
-    pub queued: Queued,
-    pub transaction: TransactionId,
-    /// That of the transaction's attempt. An id can be used again.
-    pub sequence: u64,
-}
-
-/// Adds the outbox's rows to the record writer's writes.
-pub trait Publisher {
-    /// The operations that store these messages, which are in the order of their positions, and the cursors of these logs.
-    fn plan(&mut self, messages: Vec<Published>, saves: BTreeSet<Destination>) -> Vec<RequestOp>;
-
-    /// The last plan is durable.
-    fn written(&mut self);
 }
 
 struct Write {
@@ -392,7 +377,7 @@ mod tests {
     use service_kit::testing::TestCluster;
 
     use super::*;
-    use crate::xid::Attempt;
+    use transaction_contract::xid::Attempt;
 
     struct NoOutbox;
 

@@ -9,17 +9,17 @@ use std::time::Duration;
 use atomic_commit::{Outcome, presumed_outcome};
 use sim_hooks::{knob, reached};
 use tokio::time::Instant;
+use transaction_contract::marker_table::MarkerTable;
+use transaction_contract::operation::Target;
+use transaction_contract::participant::{BranchError, Participant, Prepared, within_timeout};
+use transaction_contract::row::now_ms;
+use transaction_contract::xid::{QUALIFIER_PREFIX, TransactionId, Xid};
 use transaction_recovery::{Bugs, Decision, Fate, Orphan, Role};
 
 use crate::ledger::Records;
-use crate::operation::Target;
-use crate::overdue;
-use crate::participant::{BranchError, Participant, Prepared, within_timeout};
-use crate::record::{BranchRecord, BranchState, Record, State, now_ms};
-use crate::sql::MarkerTable;
+use crate::record::{BranchRecord, BranchState, Record, State};
 use crate::term::Term;
-use crate::xid::{QUALIFIER_PREFIX, TransactionId, Xid};
-use crate::{finished, transaction, twins};
+use crate::{finished, overdue, transaction, twins};
 
 /// How long a branch from before a restore must stay prepared to count as an orphan.
 const RESTORED_ORPHAN_WAIT: Duration = Duration::from_secs(2);

@@ -9,15 +9,15 @@ use atomic_commit::{Outcome, Protocol};
 use etcd_machine::Caller;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
-
-use crate::limits::CALL_TIMEOUT;
-use crate::operation::Concurrency;
-use crate::participant::{
-    BranchError, BranchStart, Ending, ErrorKind, InDoubt, LONE_BRANCHES_ONLY, Participant, within_timeout,
+use transaction_contract::operation::Concurrency;
+use transaction_contract::participant::{
+    BranchError, BranchStart, CALL_TIMEOUT, Ending, ErrorKind, InDoubt, LONE_BRANCHES_ONLY, Participant,
+    within_timeout,
 };
+use transaction_contract::xid::{TransactionId, Xid};
+
 use crate::record::Record;
 use crate::term::Term;
-use crate::xid::{TransactionId, Xid};
 
 /// MySQL and MariaDB release a branch shortly after its connection has closed.
 const RETRY_DELAY: Duration = Duration::from_millis(50);

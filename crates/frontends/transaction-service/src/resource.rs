@@ -7,12 +7,12 @@ use etcd_machine::{Need, Scope, Verb};
 use secret::{Secret, SecretUrl};
 use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Host, Identity};
+use transaction_contract::address::{Address, Kind, SslMode};
+use transaction_contract::participant::{BranchError, ErrorKind, Participant};
+use transaction_sql::{Endpoint, Mysql, Postgres, Settings};
 
-use crate::address::{Address, Kind, SslMode};
 use crate::grants;
-use crate::participant::{BranchError, ErrorKind, Participant};
 use crate::service::Service;
-use crate::sql::{Endpoint, Mysql, Postgres, Settings};
 
 /// A resource's row.
 #[derive(Clone, Default, Serialize, Deserialize)]

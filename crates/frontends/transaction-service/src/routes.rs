@@ -15,12 +15,12 @@ use serving::routes::{Access, Methods, Outcome, handler};
 use sim_hooks::reached;
 use tokio::time::Instant;
 use trace_spans::Span;
+use transaction_outbox::Outlets;
 
 use crate::api::failover::{self, FollowUp};
 use crate::api::message::{Call, FORWARD, Head, Reply, unknown_outcome};
 use crate::api::openapi;
 use crate::leader::Leader;
-use crate::outbox::{self, Outlets};
 use crate::term::Term;
 use crate::{api, gauges, keyspace, work};
 
@@ -232,7 +232,7 @@ impl Collector for Coordinator {
     fn count_work(&self, counts: &mut WorkCounts) {
         if let Some(term) = self.leader.term() {
             work::count(&term, counts);
-            outbox::work::count(&term, counts);
+            transaction_outbox::work::count(&term.outbox, counts);
         }
     }
 

@@ -9,16 +9,17 @@ use base64::prelude::BASE64_STANDARD;
 use http::{Request, StatusCode, header};
 use serde::Serialize;
 use service_kit::{Outbound, OutboundError};
-
-use crate::address::Address;
-use crate::limits::{CALL_TIMEOUT, TIMEOUT_MAX};
-use crate::operation::{Action, Output};
-use crate::participant::{
-    Answer, Branch, BranchError, BranchStart, Checked, Ending, ErrorKind, InDoubt, Participant, Prepared,
+use transaction_contract::address::Address;
+use transaction_contract::operation::{Action, Output};
+use transaction_contract::participant::{
+    Answer, Branch, BranchError, BranchStart, CALL_TIMEOUT, Checked, Ending, ErrorKind, InDoubt, Participant,
+    Prepared,
 };
-use crate::raw_json::Json;
+use transaction_contract::raw_json::Json;
+use transaction_contract::xid::Xid;
+
+use crate::limits::TIMEOUT_MAX;
 use crate::rows;
-use crate::xid::Xid;
 
 /// The payloads of one branch, which wait in memory until it prepares.
 const PAYLOADS_BYTES_MAX: usize = 1 << 20;

@@ -3,16 +3,16 @@
 use std::sync::{Arc, OnceLock};
 
 pub use atomic_commit::{Outcome, Protocol};
-
-use crate::address::Address;
-pub use crate::address::Kind;
-pub use crate::operation::{Action, Output};
-pub use crate::participant::{
+use transaction_contract::address::Address;
+pub use transaction_contract::address::Kind;
+pub use transaction_contract::marker_table::{MarkerTable, Selection};
+pub use transaction_contract::operation::{Action, Output};
+pub use transaction_contract::participant::{
     Answer, Branch, BranchError, BranchStart, Ending, Enlistable, ErrorKind, InDoubt, Ledger, Participant,
     Prepared, Script, Standing,
 };
-pub use crate::sql::{MarkerTable, Selection, Sweeper};
-pub use crate::xid::Xid;
+pub use transaction_contract::xid::Xid;
+pub use transaction_sql::Sweeper;
 
 /// Creates the participant for a database's host and port.
 pub type Driver = fn(&str, u16) -> Arc<dyn Participant>;

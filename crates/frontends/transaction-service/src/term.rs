@@ -5,12 +5,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use service_kit::{ApiError, Feature, Host, Store};
 use serving::admission::Intake;
 use sim_hooks::planted;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
+use transaction_contract::operation::Target;
+use transaction_contract::xid::{Attempt, TransactionId, Xid, digest};
+use transaction_outbox::{Epoch, Outbox};
 use transaction_recovery::{Bugs, Clocks, Horizon, Progress, Retention};
 use types::assert_invariant;
 use types::sync::lock;
@@ -21,17 +23,16 @@ use crate::fence::Fence;
 use crate::leader::Leader;
 use crate::live::{Inbox, Live};
 use crate::metrics::Metrics;
-use crate::operation::Target;
-use crate::outbox::Outbox;
+use crate::outbox_link::OutboxLink;
 use crate::overdue::Overdue;
 use crate::participants::Participants;
 use crate::record::{Record, State};
 use crate::record_writer::{End, RecordWriter};
+use crate::tasks::Tasks;
 use crate::twins::Watch;
-use crate::xid::{Attempt, TransactionId, Xid, digest};
-use crate::{finished, panics, rows};
+use crate::{finished, rows};
 
-type Table = BTreeMap<TransactionId, Arc<Live>>;
+pub type Table = BTreeMap<TransactionId, Arc<Live>>;
 
 pub struct Term {
     pub host: Host,
@@ -39,7 +40,7 @@ pub struct Term {
     pub store: Store,
     pub writer: RecordWriter,
     pub participants: Participants,
-    pub outbox: Outbox,
+    pub outbox: Arc<Outbox>,
     pub intake: Intake,
     pub metrics: Arc<Metrics>,
     /// Notified when one of its tasks has panicked, or a request has broken an invariant. The next epoch then takes over from the durable records.
@@ -56,12 +57,11 @@ pub struct Term {
     /// Set when the member is about to hand over. No transaction begins after that.
     is_closing: AtomicBool,
     /// A transaction leaves this table only after its end is durable.
-    open: Mutex<Table>,
+    open: Arc<Mutex<Table>>,
     census: Mutex<Option<Census>>,
     unreadable: Mutex<BTreeSet<TransactionId>>,
     scans: Mutex<BTreeMap<Target, Scan>>,
-    /// Closed when the epoch ends.
-    lifetime: watch::Receiver<()>,
+    tasks: Tasks,
 }
 
 /// What the recovery scans know of one participant.
@@ -115,10 +115,21 @@ impl Term {
         let host = leader.host.clone();
         let now = rows::clocks(leader.started);
         let position = store.revision().cast_unsigned();
+        let tasks = Tasks { panicked: Arc::default(), lifetime };
+        let open = Arc::new(Mutex::default());
+        let link = OutboxLink { writer: writer.clone(), tasks: tasks.clone(), open: open.clone() };
+        let epoch = Epoch {
+            store: store.clone(),
+            origin: fence.origin,
+            number: fence.epoch,
+            coordinator: Box::new(link),
+        };
+        let outbox =
+            Outbox::new(host.clone(), leader.outlets.clone(), leader.metrics.delivered.clone(), epoch);
         Term {
             expiry: Mutex::new(Retention::new(leader.retention, now, position, Bugs::default())),
             participants: Participants::new(host.clone(), store.clone()),
-            outbox: Outbox::new(host.clone(), leader.outlets.clone(), fence.epoch),
+            outbox: Arc::new(outbox),
             host,
             store,
             writer,
@@ -126,17 +137,17 @@ impl Term {
             ancestry: Ancestry::of(&fence),
             retention: leader.retention,
             process_started: leader.started,
-            panicked: Arc::default(),
+            panicked: tasks.panicked.clone(),
             has_failed: AtomicBool::new(false),
             intake: Intake::default(),
             fence,
             last_sequence: AtomicU64::new(0),
             is_closing: AtomicBool::new(false),
-            open: Mutex::default(),
+            open,
             census: Mutex::default(),
             unreadable: Mutex::default(),
             scans: Mutex::default(),
-            lifetime,
+            tasks,
         }
     }
 
@@ -196,23 +207,11 @@ impl Term {
 
     /// Runs a task until the epoch ends.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.spawn_boxed(Box::pin(task));
-    }
-
-    fn spawn_boxed(&self, task: BoxFuture<'static, ()>) {
-        let ended = self.ended();
-        let panicked = self.panicked.clone();
-        tokio::spawn(async move {
-            tokio::select! {
-                result = serving::catch_panic(panics::TASK, task) => result.unwrap_or_else(|_| panicked.notify_one()),
-                () = ended => {}
-            }
-        });
+        self.tasks.spawn(Box::pin(task));
     }
 
     pub fn ended(&self) -> impl Future<Output = ()> + Send + use<> {
-        let mut lifetime = self.lifetime.clone();
-        async move { while lifetime.changed().await.is_ok() {} }
+        self.tasks.ended()
     }
 
     pub fn next_attempt(&self) -> Attempt {
@@ -324,12 +323,6 @@ impl Term {
     /// The transaction that `user` has given this id, or else whichever has it.
     pub fn find_for(&self, user: Option<&str>, id: &TransactionId) -> Result<Option<Known>, ApiError> {
         self.find_for_in(&self.table(), user, id)
-    }
-
-    /// The attempt with this sequence number, unless it has ended.
-    pub fn find_open(&self, id: &TransactionId, sequence: u64) -> Option<Arc<Live>> {
-        let live = self.table().get(id).cloned();
-        live.filter(|live| live.record().attempt.sequence == sequence)
     }
 
     /// Whether this very attempt has not ended.

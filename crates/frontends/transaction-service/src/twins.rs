@@ -7,14 +7,14 @@ use futures_util::future::join_all;
 use service_kit::{ApiError, Feature};
 use sim_hooks::{planted, reached};
 use tokio::time::{sleep, timeout};
+use transaction_contract::marker_table::{MarkerTable, Selection};
+use transaction_contract::operation::Target;
+use transaction_contract::participant::{BranchError, ErrorKind, within_timeout};
+use transaction_contract::xid::Attempt;
 use transaction_recovery::{Claim, Step, TICK, Verdict};
 
-use crate::operation::Target;
-use crate::participant::{BranchError, ErrorKind, within_timeout};
 use crate::recovery;
-use crate::sql::{MarkerTable, Selection};
 use crate::term::Term;
-use crate::xid::Attempt;
 
 /// A process that is younger looks at the claims before it takes over. An older one has not just started from a copy.
 const JUST_STARTED: Duration = Duration::from_secs(30);

@@ -6,11 +6,12 @@ use service_kit::work::{
     Work, WorkAction, WorkCounts, WorkKind, WorkListing, WorkSource, WorkState, WorkVerb,
 };
 use service_kit::{ApiError, Identity};
+use transaction_contract::row::now_ms;
 
 use crate::api::may_see;
 use crate::gauges::PREPARED_AGE_MAX;
 use crate::in_doubt::{self, TRANSACTION};
-use crate::record::{Record, State, now_ms};
+use crate::record::{Record, State};
 use crate::term::Term;
 
 /// The coordinator's parts of the listing of open work.

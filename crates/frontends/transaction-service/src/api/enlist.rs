@@ -6,12 +6,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Identity};
 use tokio::sync::oneshot;
+use transaction_contract::operation::{ProtocolName, Target};
+use transaction_contract::participant::Script;
 
 use super::message::Call;
 use crate::limits::{BRANCHES_MAX, OFFERS_MAX};
 use crate::live::{Live, Step};
-use crate::operation::{ProtocolName, Target};
-use crate::participant::Script;
 use crate::record::{BranchRecord, BranchState, Role, State};
 use crate::term::Term;
 

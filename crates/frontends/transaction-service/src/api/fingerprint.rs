@@ -2,12 +2,12 @@
 
 use serde::Serialize;
 use sha2::{Digest, Sha256};
+use transaction_contract::decimal::Decimal;
+use transaction_contract::operation::{Action, Operation};
+use transaction_contract::raw_json::Json;
+use transaction_contract::xid::hex;
 
-use crate::decimal::Decimal;
-use crate::operation::{Action, Operation};
-use crate::raw_json::Json;
 use crate::rows;
-use crate::sql::hex;
 
 /// The digest of cluster version 1, for which numbers are doubles.
 pub fn of_request(request: &impl Serialize) -> String {

@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Identity};
 use sim_hooks::{planted, reached};
+use transaction_contract::xid::{TransactionId, digest};
 use transaction_recovery::{Bugs, End, is_known_missing};
 use types::ColdSort;
 
@@ -17,7 +18,6 @@ use super::view;
 use crate::live::Resolution;
 use crate::record::{Record, State};
 use crate::term::{Known, Term};
-use crate::xid::{TransactionId, digest};
 use crate::{evidence, finished, in_doubt, rows, twins};
 
 const LIMIT_DEFAULT: usize = 100;

@@ -5,6 +5,7 @@ use http::StatusCode;
 use schemars::JsonSchema;
 use serde::Serialize;
 use service_kit::{ApiError, Identity};
+use transaction_contract::xid::TransactionId;
 
 use super::inspect::{find_own, missing};
 use super::message::{Call, Reply};
@@ -12,7 +13,6 @@ use super::transactions::refuse_step;
 use crate::parts::Intent;
 use crate::record::{Record, State};
 use crate::term::{Known, Term};
-use crate::xid::TransactionId;
 
 #[derive(Serialize, JsonSchema)]
 #[schemars(inline)]

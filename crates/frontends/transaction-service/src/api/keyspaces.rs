@@ -5,8 +5,7 @@ use service_kit::outbox::Destination;
 use service_kit::{ApiError, json};
 use serving::http::Body;
 use serving::routes::Pending;
-
-use crate::operation::{Action, Operation, Target};
+use transaction_contract::operation::{Action, Operation, Target};
 
 /// The field that all requests with operations have in common.
 #[derive(Deserialize)]

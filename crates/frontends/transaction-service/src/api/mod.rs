@@ -23,13 +23,12 @@ use etcd_machine::Need;
 use http::StatusCode;
 use service_kit::ApiError;
 use service_kit::work::{WorkFilter, WorkListing};
+use transaction_contract::panics;
 
 pub use self::inspect::may_see;
 pub use self::keyspaces::named_keyspaces;
 use self::message::{Call, Reply, unknown_outcome};
-pub use self::outbox::destination_name;
 use crate::limits::TIMEOUT_MAX;
-use crate::panics;
 use crate::term::Term;
 
 /// The longest that the leader keeps a request waiting.
@@ -81,7 +80,7 @@ async fn route(term: &Arc<Term>, call: &Call) -> Result<Reply, ApiError> {
         ("GET", ["transactions", id]) => inspect::show(term, identity, id).await,
         ("GET", ["work", "transactions"]) => open_work(term, call, crate::work::list(term, identity)?).await,
         ("GET", ["work", "deliveries"]) => {
-            open_work(term, call, crate::outbox::work::list(term, identity)?).await
+            open_work(term, call, transaction_outbox::work::list(&term.outbox, identity)?).await
         }
         ("GET", ["outbox"]) => outbox::list(term, identity),
         ("GET", ["outbox", "messages"]) => outbox::show(term, identity, call).await,

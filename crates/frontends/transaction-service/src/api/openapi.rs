@@ -1,6 +1,7 @@
 //! The OpenAPI operations of the coordinator.
 
 use serving::routes::{Operation, Schema};
+use transaction_contract::xid::TransactionId;
 
 use super::enlist::{Enlist, Enlistment};
 use super::inspect::{Resolve, Transactions};
@@ -10,7 +11,6 @@ use super::resources::{self, Add, Removed, Resources, Role};
 use super::subscriptions::{self, Retried, Selection, SetAsideMessages, Settings, Subscriptions};
 use super::transactions::{Begin, Closing, Create, GivingUp, Operations, Results};
 use super::view::{Refusal, View};
-use crate::xid::TransactionId;
 
 const NAME: Schema = Schema::of::<TransactionId>();
 const TRANSACTION: Schema = Schema::of::<View<'_>>();

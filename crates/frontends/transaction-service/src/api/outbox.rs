@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use service_kit::outbox::{Destination, Headers};
 use service_kit::topics::Subscriber;
 use service_kit::{ApiError, Identity};
+use transaction_outbox::{Selection, destination_name};
 
 use super::message::{Call, Reply};
-use crate::outbox::{self, Selection};
 use crate::term::Term;
 
 #[derive(Serialize, JsonSchema)]
@@ -111,15 +111,16 @@ pub struct Discarded {
 
 pub fn list(term: &Term, identity: &Identity) -> Result<Reply, ApiError> {
     identity.require(&[Need::Root])?;
-    let subscriber = |(subscriber, backlog): &(Arc<Subscriber>, outbox::Backlog)| SubscriberBacklog {
-        name: subscriber.name(),
-        url: subscriber.url.to_string(),
-        messages: backlog.messages,
-        bytes: backlog.bytes,
-        oldest_age_ms: backlog.age_ms(),
-        failing_for_ms: backlog.failing_for_ms(),
-        error: backlog.error(),
-    };
+    let subscriber =
+        |(subscriber, backlog): &(Arc<Subscriber>, transaction_outbox::Backlog)| SubscriberBacklog {
+            name: subscriber.name(),
+            url: subscriber.url.to_string(),
+            messages: backlog.messages,
+            bytes: backlog.bytes,
+            oldest_age_ms: backlog.age_ms(),
+            failing_for_ms: backlog.failing_for_ms(),
+            error: backlog.error(),
+        };
     let backlogs = term.outbox.backlogs().into_iter().map(|(destination, backlog)| Backlog {
         destination: destination_name(&destination),
         messages: backlog.messages,
@@ -137,8 +138,13 @@ pub async fn show(term: &Term, identity: &Identity, call: &Call) -> Result<Reply
     let destination = parse(&call.parameter("destination").unwrap_or_default())?;
     let from = call.parameter("from").map(|from| from.parse()).transpose();
     let from = from.map_err(|_| ApiError::invalid("from must be the field next of an earlier answer"))?;
-    let (messages, next) =
-        outbox::messages(term, &destination, call.parameter("subscriber").as_deref(), from).await?;
+    let (messages, next) = transaction_outbox::messages(
+        &term.outbox,
+        &destination,
+        call.parameter("subscriber").as_deref(),
+        from,
+    )
+    .await?;
     let messages = messages.iter().map(|it| Waiting {
         id: &it.id,
         key: it.key.as_deref(),
@@ -160,7 +166,8 @@ pub async fn discard(term: &Term, identity: &Identity, call: &Call) -> Result<Re
         (Some(id), false) => Selection::Id(id),
         (Some(_), true) => return Err(ApiError::invalid("give either id or next")),
     };
-    let count = outbox::discard(term, &destination, subscriber.as_deref(), selection).await?;
+    let count =
+        transaction_outbox::discard(&term.outbox, &destination, subscriber.as_deref(), selection).await?;
     if count == 0 {
         let which = if id.is_some() { "no message with this id" } else { "no message" };
         let whom = if subscriber.is_some() { "such a subscriber of " } else { "" };
@@ -168,15 +175,6 @@ pub async fn discard(term: &Term, identity: &Identity, call: &Call) -> Result<Re
     }
     tracing::info!(target: "audit", user = identity.name(), count, "messages for {destination} discarded");
     Ok(Reply::ok(&Discarded { discarded: count }))
-}
-
-/// As requests and listings spell it.
-pub fn destination_name(destination: &Destination) -> String {
-    match destination {
-        Destination::Topic(topic) => format!("topic:{topic}"),
-        Destination::Stream { keyspace, key } => format!("stream:{keyspace}:{key}"),
-        Destination::List { keyspace, key } => format!("list:{keyspace}:{key}"),
-    }
 }
 
 fn parse(name: &str) -> Result<Destination, ApiError> {

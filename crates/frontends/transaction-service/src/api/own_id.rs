@@ -11,17 +11,17 @@ use serde::{Deserialize, Deserializer};
 use service_kit::{ApiError, Feature};
 use sim_hooks::{planted, reached};
 use tokio::time::{Instant, sleep_until, timeout_at};
+use transaction_contract::marker_table;
+use transaction_contract::operation::Target;
+use transaction_contract::participant::{BranchError, ErrorKind, Prepared, within_timeout};
+use transaction_contract::xid::{TransactionId, Xid};
 
 use super::message::{Call, Reply};
 use super::view;
 use crate::evidence::{self, cannot_tell, lost_outcome};
 use crate::live::{Live, Silence};
-use crate::operation::Target;
-use crate::participant::{BranchError, ErrorKind, Prepared, within_timeout};
 use crate::record::{BranchRecord, Record, State};
-use crate::sql;
 use crate::term::{Known, Term};
-use crate::xid::{TransactionId, Xid};
 
 /// How long a `begin` waits for an earlier attempt. The libraries give up on a member after 7 s.
 pub const WAIT_MAX: Duration = Duration::from_secs(5);
@@ -179,7 +179,7 @@ pub async fn find_duplicate(term: &Term, record: &Record) -> Result<Vec<Xid>, Ap
         let Some(table) = participant.marker_table() else { return Ok(Vec::new()) };
         // In this order, a branch that commits meanwhile is not missed.
         let prepared = participant.prepared().await?;
-        let committed = sql::committed(table.await?, stem).await?;
+        let committed = marker_table::committed(table.await?, stem).await?;
         let is_rival = |it: &Prepared| stem.covers(&it.xid.transaction) && it.xid.attempt != record.attempt;
         match committed.is_empty() && prepared.iter().any(is_rival) {
             true => Err(BranchError::unavailable("another attempt is prepared there")),

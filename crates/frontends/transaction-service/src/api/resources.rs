@@ -10,20 +10,20 @@ use schemars::JsonSchema;
 use secret::{Secret, SecretUrl};
 use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Feature, Identity, ops};
+use transaction_contract::address::{Kind, SslMode};
+use transaction_contract::operation::Target;
+use transaction_contract::participant::{BranchError, ErrorKind, Participant, within_timeout};
+use transaction_contract::xid::{NAME_PATTERN, check_name};
+use transaction_sql::{Settings, SettingsChange};
 
 use super::message::{Call, Reply};
-use crate::address::{Kind, SslMode};
 use crate::ledger::END_POLL;
 use crate::live::Live;
-use crate::operation::Target;
-use crate::participant::{BranchError, ErrorKind, Participant, within_timeout};
 use crate::participants::name_of;
 use crate::record::Record;
 use crate::rehearsal::rehearse;
 use crate::resource::Resource;
-use crate::sql::{Settings, SettingsChange};
 use crate::term::Term;
-use crate::xid::{NAME_PATTERN, check_name};
 use crate::{grants, recovery, rows};
 
 /// The time that branches get to finish on the connections of the user that is being replaced.

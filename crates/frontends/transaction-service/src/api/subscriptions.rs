@@ -10,14 +10,14 @@ use serde::{Deserialize, Serialize};
 use service_kit::outbox::{Headers, Queued};
 use service_kit::topics::{Accept, Subscriber, TIMEOUT_SECONDS_MAX, TOPIC_CHARS_MAX, TOPICS, Topic};
 use service_kit::{ApiError, Identity};
+use transaction_contract::xid::check_name;
+use transaction_outbox::set_aside::{self, DeadLetter};
+use transaction_outbox::subscriptions::{self, SubscriptionName};
 use url::Url;
 
 use super::message::{Call, Reply};
 use super::outbox::Discarded;
-use crate::outbox::set_aside::{self, DeadLetter};
-use crate::outbox::subscriptions::{self, SubscriptionName};
 use crate::term::Term;
-use crate::xid::check_name;
 
 const PARALLEL_DEFAULT: u32 = 16;
 const PARALLEL_MAX: u32 = 128;
@@ -196,18 +196,18 @@ async fn add(term: &Term, name: &SubscriptionName, call: &Call) -> Result<Reply,
             "{name} already exists with other settings; `althing subscription update` changes them"
         ))),
     };
-    Ok(Reply::ok(&view(term, name, Some(&subscriptions::put(term, name, &change).await?))))
+    Ok(Reply::ok(&view(term, name, Some(&subscriptions::put(&term.outbox, name, &change).await?))))
 }
 
 async fn update(term: &Term, name: &SubscriptionName, call: &Call) -> Result<Reply, ApiError> {
     let settings = Settings::read(term, call).await?;
     let change =
         |known: Option<&Subscriber>| known.map(|it| settings.applied_to(it)).ok_or_else(|| name.not_found());
-    Ok(Reply::ok(&view(term, name, Some(&subscriptions::put(term, name, &change).await?))))
+    Ok(Reply::ok(&view(term, name, Some(&subscriptions::put(&term.outbox, name, &change).await?))))
 }
 
 async fn remove(term: &Term, name: &SubscriptionName, call: &Call) -> Result<Reply, ApiError> {
-    let discarded = subscriptions::remove(term, name, call.flag("discard")?).await?;
+    let discarded = subscriptions::remove(&term.outbox, name, call.flag("discard")?).await?;
     Ok(Reply::ok(&Discarded { discarded }))
 }
 
@@ -221,21 +221,21 @@ async fn list_set_aside(term: &Term, name: &SubscriptionName) -> Result<Reply, A
         headers: message.headers,
         error,
     };
-    let letters = set_aside::list(term, name, None).await?;
+    let letters = set_aside::list(&term.outbox, name, None).await?;
     Ok(Reply::ok(&SetAsideMessages { messages: letters.into_iter().map(shown).collect() }))
 }
 
 async fn retry(term: &Term, name: &SubscriptionName, call: &Call) -> Result<Reply, ApiError> {
     let subscriber = find(term, name).await?.ok_or_else(|| name.not_found())?;
     let letters = select(term, name, call).await?;
-    let delivered = set_aside::retry(term, &subscriber, &letters).await?;
+    let delivered = set_aside::retry(&term.outbox, &subscriber, &letters).await?;
     Ok(Reply::ok(&Retried { delivered, remaining: letters.len() - delivered }))
 }
 
 async fn discard(term: &Term, name: &SubscriptionName, call: &Call) -> Result<Reply, ApiError> {
     find(term, name).await?;
     let letters = select(term, name, call).await?;
-    set_aside::discard(term, &letters).await;
+    set_aside::discard(&term.outbox, &letters).await;
     Ok(Reply::ok(&Discarded { discarded: letters.len() as u64 }))
 }
 
@@ -244,12 +244,12 @@ async fn select(term: &Term, name: &SubscriptionName, call: &Call) -> Result<Vec
     if id.is_some() == all.unwrap_or(false) {
         return Err(ApiError::invalid("give either id or all"));
     }
-    set_aside::list(term, name, id.as_deref()).await
+    set_aside::list(&term.outbox, name, id.as_deref()).await
 }
 
 /// `None` if only messages that it has set aside are left of the subscription.
 async fn find(term: &Term, name: &SubscriptionName) -> Result<Option<Subscriber>, ApiError> {
-    match subscriptions::find(term, name).await? {
+    match subscriptions::find(&term.outbox, name).await? {
         None if term.outbox.set_aside_count(name) == 0 => Err(name.not_found()),
         found => Ok(found),
     }

@@ -10,6 +10,12 @@ use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Feature, Identity};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
+use transaction_contract::operation::{
+    Action, Concurrency, Fields, KeyAction, Operation, Output, ProtocolName, Target,
+};
+use transaction_contract::participant::{BranchError, ErrorKind};
+use transaction_contract::raw_json::Json;
+use transaction_contract::xid::{CHOSEN_BYTES_MAX, TransactionId, digest};
 
 use super::enlist::{self, Enlist};
 use super::join::{self, find_attempt, find_for_step};
@@ -19,14 +25,10 @@ use crate::limits::{
     BRANCHES_MAX, CHAIN_WAIT_MAX, OPERATIONS_MAX, STORED_RESULT_BYTES_MAX, TIMEOUT_DEFAULT, TIMEOUT_MAX,
 };
 use crate::live::{Begun, Commit, Inbox, Live, Resolution, Step};
-use crate::operation::{Action, Concurrency, Fields, KeyAction, Operation, Output, ProtocolName, Target};
-use crate::participant::{BranchError, ErrorKind};
 use crate::parts::Intent;
-use crate::raw_json::Json;
 use crate::record::{Record, Role, State};
 use crate::term::{Admission, Known, Term};
 use crate::transaction;
-use crate::xid::{CHOSEN_BYTES_MAX, TransactionId, digest};
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]

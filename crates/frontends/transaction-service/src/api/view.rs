@@ -3,14 +3,14 @@
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::Serialize;
+use transaction_contract::operation::{Concurrency, Output, ProtocolName, Target};
+use transaction_contract::participant::BranchError;
+use transaction_contract::raw_json::Json;
+use transaction_contract::xid::TransactionId;
 
 use super::enlist::Enlistment;
 use super::message::{Reply, unknown_outcome};
-use crate::operation::{Concurrency, Output, ProtocolName, Target};
-use crate::participant::BranchError;
-use crate::raw_json::Json;
 use crate::record::{BranchState, Event, Record, State};
-use crate::xid::TransactionId;
 
 const ALREADY_COMMITTED: &str = "already_committed";
 

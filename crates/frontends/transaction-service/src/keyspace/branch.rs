@@ -8,15 +8,15 @@ use bytes::Bytes;
 use etcd_machine::{BranchRead, BranchState, BranchWrite, Caller, Prepare, Verb};
 use futures_util::future::BoxFuture;
 use sim_hooks::{planted, reached};
+use transaction_contract::operation::{Action, Concurrency, KeyAction, Output};
+use transaction_contract::participant::{Answer, Branch, BranchError, BranchStart, Ending, ErrorKind};
+use transaction_contract::xid::Xid;
 
 use super::client::Client;
 use super::lock_table::Mode;
 use super::locks::BranchLocks;
 use super::request::{Found, Grant, Holder};
-use crate::operation::{Action, Concurrency, KeyAction, Output};
-use crate::participant::{Answer, Branch, BranchError, BranchStart, Ending, ErrorKind};
 use crate::record::HOLDS_READS;
-use crate::xid::Xid;
 
 /// The values that one branch has read. They stay in memory until it ends, over any number of requests.
 const READ_BYTES_MAX: usize = 16 << 20;

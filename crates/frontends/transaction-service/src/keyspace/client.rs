@@ -12,13 +12,12 @@ use etcd_machine::{
 use rpc::CallError;
 use service_kit::{ApiError, Branches, DEFAULT, Feature, Host};
 use tokio::time::Instant;
+use transaction_contract::participant::{BranchError, CALL_TIMEOUT, ErrorKind};
 use types::NodeId;
 
 use super::errors::of_store;
 use super::request::{Found, Grant, Holder, Reply, Request, Served, Step, Waiting};
 use super::serve::{BRANCHES, serve};
-use crate::limits::CALL_TIMEOUT;
-use crate::participant::{BranchError, ErrorKind};
 
 /// How long a request looks for a member that serves the keyspace.
 const HOST_WAIT: Duration = Duration::from_secs(5);

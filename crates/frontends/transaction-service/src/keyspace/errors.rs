@@ -2,8 +2,7 @@
 
 use etcd_machine::KvError;
 use service_kit::{ApiError, StoreError};
-
-use crate::participant::{BranchError, ErrorKind};
+use transaction_contract::participant::{BranchError, ErrorKind};
 
 pub(super) fn of_store(error: StoreError) -> BranchError {
     let kind = match &error {

@@ -12,8 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use crate::xid::{Attempt, TransactionId};
+use transaction_contract::xid::{Attempt, TransactionId};
 
 /// A transaction's place in the order of age: smaller is older.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

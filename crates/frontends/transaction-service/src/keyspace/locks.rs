@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use transaction_contract::operation::Concurrency;
+use transaction_contract::participant::{BranchError, BranchStart, ErrorKind};
+use transaction_contract::xid::TransactionId;
 use types::sync::lock;
 
 use super::lock_table::{Age, Key, LockTable, Loss, Mode};
-use crate::operation::Concurrency;
-use crate::participant::{BranchError, BranchStart, ErrorKind};
-use crate::xid::TransactionId;
 
 /// The locks of all keyspaces.
 #[derive(Default)]

@@ -30,6 +30,12 @@ use etcd_machine::BranchId;
 use http::StatusCode;
 use service_kit::{ApiError, DEFAULT, Host};
 use sim_hooks::{planted, reached};
+use transaction_contract::operation::Action;
+use transaction_contract::participant::{
+    Answer, Branch, BranchError, BranchStart, Ending, ErrorKind, InDoubt, Ledger, Participant, Prepared,
+    Trace,
+};
+use transaction_contract::xid::{TransactionId, Xid};
 use types::sync::lock;
 
 use self::branch::{KeyspaceBranch, ONE_PHASE};
@@ -38,12 +44,6 @@ use self::errors::{of_api, of_store};
 use self::locks::Locks;
 use self::request::Waiting;
 pub use self::serve::serve_peers;
-use crate::operation::Action;
-use crate::participant::{
-    Answer, Branch, BranchError, BranchStart, Ending, ErrorKind, InDoubt, Ledger, Participant, Prepared,
-    Trace,
-};
-use crate::xid::{TransactionId, Xid};
 
 /// All keyspaces, for one leader of the coordinator. They share a lock table, so deadlocks are found across them.
 #[derive(Clone)]

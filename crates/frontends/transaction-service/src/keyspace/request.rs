@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use etcd_machine::{BranchCommand, BranchId, BranchState, Caller, Revision};
+use transaction_contract::participant::BranchError;
 use types::{Reader, Wire, WireError};
 
-use crate::participant::BranchError;
 use crate::rows;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -204,7 +204,7 @@ fn tagged(tag: u8, value: &impl Wire, out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::participant::ErrorKind;
+    use transaction_contract::participant::ErrorKind;
 
     const KEY: Bytes = Bytes::from_static(b"\xffkey");
 

@@ -8,10 +8,10 @@ use lock_index::{LockReader, QueueError};
 use rpc::{Codec, Declined, Method};
 use service_kit::{Branches, Host, Store, StoreError};
 use sim_hooks::{planted, reached};
+use transaction_contract::participant::{BranchError, ErrorKind};
 
 use super::errors::{of_api, of_store};
 use super::request::{Found, Grant, Holder, Reply, Request, Served, Step, Waiting};
-use crate::participant::{BranchError, ErrorKind};
 
 /// The values in one answer to [`Step::ReadAll`], but for the last.
 const READ_ALL_BYTES: usize = 1 << 20;

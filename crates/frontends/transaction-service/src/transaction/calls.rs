@@ -6,10 +6,12 @@ use atomic_commit::Outcome;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use trace_spans::Span;
+use transaction_contract::operation::Target;
+use transaction_contract::participant::{
+    Branch, BranchError, Ending, ErrorKind, InDoubt, guarded, within_timeout,
+};
 
 use super::enlisted;
-use crate::operation::Target;
-use crate::participant::{Branch, BranchError, Ending, ErrorKind, InDoubt, guarded, within_timeout};
 use crate::term::Term;
 use crate::twins;
 

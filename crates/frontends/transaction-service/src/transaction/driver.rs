@@ -10,16 +10,17 @@ use futures_util::{FutureExt, StreamExt};
 use service_kit::outbox::Message;
 use sim_hooks::{knob, planted, reached};
 use tokio::time::Instant;
+use transaction_contract::operation::Target;
+use transaction_contract::participant::{Branch, BranchError, Ending, ErrorKind};
+use transaction_contract::row::now_ms;
+use transaction_sql::has_marker;
 use types::{Time, assert_invariant};
 
 use super::calls::{self, Response};
 use super::work::Branches;
 use crate::group_commit::ExpectedDecision;
 use crate::live::Live;
-use crate::operation::Target;
-use crate::participant::{Branch, BranchError, Ending, ErrorKind};
-use crate::record::{BranchState, Record, State, now_ms};
-use crate::sql::has_marker;
+use crate::record::{BranchState, Record, State};
 use crate::term::Term;
 
 const RETRY_MIN: Duration = Duration::from_millis(100);

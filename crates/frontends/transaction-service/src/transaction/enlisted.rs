@@ -7,17 +7,16 @@ use std::sync::Arc;
 
 use atomic_commit::Outcome;
 use sim_hooks::{planted, reached};
-
-use crate::operation::{Action, Output};
-use crate::participant::{
+use transaction_contract::operation::{Action, Output};
+use transaction_contract::participant::{
     Answer, Branch, BranchError, Ending, ErrorKind, InDoubt, Participant, Standing, within_timeout,
 };
-use crate::xid::Xid;
+use transaction_contract::xid::Xid;
 
 pub struct EnlistedBranch {
     database: Arc<dyn Participant>,
     xid: Xid,
-    /// See [`Script::server`](crate::participant::Script::server).
+    /// See [`Script::server`](transaction_contract::participant::Script::server).
     server: Option<String>,
     vote: Option<String>,
     /// Once it is known to be prepared.

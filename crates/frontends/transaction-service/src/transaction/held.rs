@@ -2,10 +2,10 @@
 
 use sim_hooks::reached;
 use tokio::sync::mpsc;
+use transaction_contract::operation::Target;
 
 use super::driver::save_traced;
 use crate::live::{Live, Order, Resolution};
-use crate::operation::Target;
 use crate::record::{BranchRecord, BranchState, Record, State};
 use crate::term::Term;
 

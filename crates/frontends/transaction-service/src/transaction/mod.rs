@@ -20,13 +20,13 @@ use std::time::Duration;
 
 use etcd_machine::Caller;
 use tokio::time::Instant;
+use transaction_contract::participant::BranchError;
 
 use self::driver::Driver;
 pub use self::held::hold;
 use self::work::{Phases, Work};
 use crate::limits::CHAIN_WAIT_MAX;
 use crate::live::{Inbox, Live, Step};
-use crate::participant::BranchError;
 use crate::record::{Record, State};
 use crate::term::Term;
 use crate::{evidence, twins};

@@ -9,13 +9,14 @@ use atomic_commit::Outcome;
 use futures_util::future::OptionFuture;
 use sim_hooks::{knob, planted, reached};
 use tokio::sync::mpsc;
+use transaction_contract::operation::Target;
+use transaction_contract::participant::{Branch, BranchError, Ending, ErrorKind, within_timeout};
+use transaction_contract::row::now_ms;
 
 use super::calls::finish_verified;
 use super::driver::save_traced;
 use crate::live::{Live, Order, Resolution};
-use crate::operation::Target;
-use crate::participant::{Branch, BranchError, Ending, ErrorKind, within_timeout};
-use crate::record::{BranchState, Record, State, now_ms};
+use crate::record::{BranchState, Record, State};
 use crate::term::Term;
 
 const RETRY_MIN: Duration = Duration::from_millis(50);

@@ -12,17 +12,20 @@ use service_kit::Feature;
 use sim_hooks::{planted, reached};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
+use transaction_contract::marker_table;
+use transaction_contract::operation::{Action, Operation, Output, Target};
+use transaction_contract::participant::{
+    Branch, BranchError, BranchStart, ErrorKind, Script, guarded, within_timeout,
+};
+use transaction_contract::raw_json::Json;
+use transaction_contract::xid::Xid;
 
 use super::enlisted::EnlistedBranch;
 use crate::limits::{BRANCHES_MAX, RESULTS_BYTES_MAX};
 use crate::live::{Commit, Live, Order, Resolution, Step};
-use crate::operation::{Action, Operation, Output, Target};
-use crate::participant::{Branch, BranchError, BranchStart, ErrorKind, Script, guarded, within_timeout};
-use crate::raw_json::Json;
 use crate::record::{BranchRecord, Record, Role};
 use crate::term::Term;
-use crate::xid::Xid;
-use crate::{evidence, sql, twins};
+use crate::{evidence, twins};
 
 /// A database that hangs delays a transaction that may never use it by no more than this.
 const OFFER_WAIT: Duration = Duration::from_millis(250);
@@ -215,7 +218,15 @@ impl Work {
 
     async fn execute(&mut self, operation: &Operation) -> Result<Output, BranchError> {
         if let Action::Publish(publication) = &operation.action {
-            let id = self.term.outbox.add_message(&mut self.live.record(), publication)?;
+            let mut record = self.live.record();
+            let message = self.term.outbox.next_message(
+                record.attempt,
+                record.user.clone(),
+                &record.messages,
+                publication,
+            )?;
+            let id = message.id.clone();
+            record.add_message(message);
             return Ok(Output { message_id: Some(id), ..Output::default() });
         }
         let index = self.branch_in(&operation.target).await?;
@@ -319,7 +330,7 @@ fn key_rows(term: &Term, record: &Record, target: &Target, role: Role, xid: &Xid
     let peers =
         record.branches.iter().filter(|it| it.target == *target && (it.role == Role::Joiner) == is_joined);
     let place = format!("{:x}/{name}/{is_joined}/{}", term.ancestry.family(), peers.count());
-    sql::key_rows(stem.key_in(&place), xid)
+    marker_table::key_rows(stem.key_in(&place), xid)
 }
 
 /// Waits for an order to roll back, and refuses the others.

@@ -11,10 +11,11 @@ use futures_util::future::join_all;
 use service_kit::ops;
 use service_kit::testing::{OTHER, TestCluster};
 use tokio::time::{Instant, timeout};
+use transaction_contract::marker_table::Kept;
+use transaction_contract::operation::{Concurrency, KeyAction, Output};
+use transaction_contract::xid::Attempt;
 
 use super::*;
-use crate::operation::{Concurrency, KeyAction, Output};
-use crate::xid::Attempt;
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// Long enough for a request that does not wait to be answered, as a rule.
@@ -250,7 +251,7 @@ impl Ledger for AllSettled {
         unreachable!("a keyspace has no markers")
     }
 
-    fn expired(&self, _: Vec<crate::sql::Kept>) -> Vec<crate::sql::Kept> {
+    fn expired(&self, _: Vec<Kept>) -> Vec<Kept> {
         unreachable!("a keyspace has no markers")
     }
 
