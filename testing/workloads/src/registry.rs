@@ -44,7 +44,7 @@ impl Set for Instances {
 }
 
 /// For each number, two members at once register one name in two cases, and one id under two names. The number is in the set if
-/// that leaves two nodes. It holds the members' addresses, and needs `--strict-consul`.
+/// that leaves two nodes. It holds the members' addresses.
 pub struct NodeNames(pub Vec<SocketAddr>);
 
 impl Set for NodeNames {

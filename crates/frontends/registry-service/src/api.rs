@@ -4,15 +4,14 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use http::{Method, StatusCode};
-use registry_catalog::{Catalog, Endpoint, Key};
+use registry_catalog::{Catalog, Endpoint, Key, NodeKind, Status};
 use serde_json::{Value, json};
-use service_kit::{ApiError, Feature, Store, json};
+use service_kit::{ApiError, Store, json};
 use serving::routes::{Methods, Pending, Route};
 
 use crate::backend::{self, Backend};
 use crate::consul::{self, Call, InstanceId, Reply, call_route};
 use crate::handle::Registry;
-use crate::names::Names;
 use crate::renderings::{Render, json_line};
 use crate::rights::Caller;
 use crate::state::{CATALOG_VERSION, WriteSet, catalog};
@@ -88,13 +87,9 @@ fn topic_of(call: &Call<'_>) -> Topic {
 async fn rows(call: &Call<'_>) -> Reply {
     let (system, after) = (system(call)?, call.number("after")?);
     let runs_checks = call.rights.write_catalog().is_ok();
-    let lists_files =
-        matches!(&call.registry.backend, Backend::Member(host) if host.has(Feature::GatewayWebServer));
-    let names =
-        Names { lists_files, claims_names: call.has_strict_rows(), ..(*call.registry.names()).clone() };
     call.note_blocking();
     tokio::select! {
-        page = feed::page(call.registry, &system, after, runs_checks, names) => {
+        page = feed::page(call.registry, &system, after, runs_checks) => {
             if runs_checks {
                 call.rights.write_catalog()?;
             }
@@ -173,6 +168,9 @@ async fn deregister(call: &Call<'_>) -> Reply {
         .registry
         .update_node(&key.node, |txn| {
             call.rights.write_instance(&txn.state().catalog, &key)?;
+            if key.node != call.registry.node_name() {
+                check_not_restored(&txn.state().catalog, &key)?;
+            }
             Ok(catalog::deregister_instance(txn, &key))
         })
         .await?;
@@ -180,6 +178,20 @@ async fn deregister(call: &Call<'_>) -> Reply {
         return Err(ApiError::not_found(format_args!("there is no instance {id:?} on node {:?}", key.node)));
     }
     Ok(json::ok(&key))
+}
+
+/// A live agent puts its instances back into the catalog, so their removal elsewhere would not last.
+fn check_not_restored(known: &Catalog, key: &Key) -> Result<(), ApiError> {
+    let has_agent = known.node(&key.node).is_some_and(|node| node.kind == NodeKind::Agent);
+    let liveness = known.check(&Key::new(&key.node, catalog::LIVENESS_CHECK));
+    let is_alive = liveness.is_some_and(|check| check.status == Status::Passing);
+    if has_agent && is_alive && known.instance(key).is_some() {
+        return Err(ApiError::conflict(format_args!(
+            "the agent of node {:?} would register {:?} again: deregister it at that agent",
+            key.node, key.id
+        )));
+    }
+    Ok(())
 }
 
 async fn commit(call: &Call<'_>) -> Reply {

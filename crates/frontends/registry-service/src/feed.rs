@@ -51,8 +51,29 @@ pub(crate) struct Page {
     revision: Revision,
     is_snapshot: bool,
     rows: Vec<PageRow>,
-    #[serde(default)]
+    names: SentNames,
+}
+
+/// Agents of release 0.8.0 follow Consul, and write all of today's rows, only if the three flags are set.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+struct SentNames {
+    #[serde(flatten)]
     names: Names,
+    #[serde(default)]
+    is_strict: bool,
+    #[serde(default)]
+    lists_files: bool,
+    #[serde(default)]
+    claims_names: bool,
+}
+
+impl SentNames {
+    fn of(registry: &Registry) -> SentNames {
+        let is_authentication_on = registry.backend.is_authentication_on();
+        let names = Names { is_authentication_on, ..Names::clone(&registry.names()) };
+        SentNames { names, is_strict: true, lists_files: true, claims_names: true }
+    }
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -71,11 +92,10 @@ pub(crate) async fn page(
     store: &Store,
     after: Option<Revision>,
     runs_checks: bool,
-    names: Names,
 ) -> Result<Rendering, ApiError> {
     store.barrier().await?;
     // Read when the answer is made, since a poll may wait for long.
-    let names = || Names { is_authentication_on: registry.backend.is_authentication_on(), ..names.clone() };
+    let names = || SentNames::of(registry);
     let current = store.revision();
     let last_change = store.get_local(CATALOG_VERSION)?.map_or(0, |pair| pair.mod_revision);
     // An agent that is ahead of the keyspace has followed an earlier one of the same name.
@@ -128,7 +148,7 @@ pub(crate) async fn fetch(
     } else {
         Update::Events(page.revision, events.collect())
     };
-    Ok((update, page.names))
+    Ok((update, page.names.names))
 }
 
 pub(crate) async fn version(client: &dyn MemberClient) -> Result<Revision, ApiError> {

@@ -16,7 +16,7 @@ use crate::backend::Backend;
 use crate::handle::Registry;
 use crate::state::{Transaction, catalog};
 
-/// Answers whether the heartbeat is committed. Releases up to 0.5.0 decline the call.
+/// Answers whether the heartbeat is committed.
 const HEARTBEAT: Method<Heartbeat, bool> = Method::new("registry.heartbeat", Codec::JSON, Codec::JSON);
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use registry_catalog::{Catalog, Key, Node, NodeKind, Status};
-use service_kit::{ApiError, DEFAULT, Feature, Host};
+use service_kit::{ApiError, DEFAULT, Host};
 use sim_hooks::{planted, reached};
 
 use crate::backend::{Backend, CLUSTER_NODE};
@@ -25,7 +25,7 @@ const TIDY_EVERY: Duration = Duration::from_secs(1);
 const REMOVAL_DELAY: Duration = Duration::from_secs(5);
 
 impl Registry {
-    /// Starts the registry of this member's own node. The cluster's version must have [`Feature::ConsulNodes`].
+    /// Starts the registry of this member's own node.
     ///
     /// # Errors
     /// As for [`Registry::reload`].
@@ -40,7 +40,7 @@ impl Registry {
             let node = Node { kind: NodeKind::Agent, member: Some(host.member_id()), ..node };
             let (local, _) = Local::new(node, Some(data_dir), read_definitions);
             local.reload().await?;
-            let names = Names { lists_files: true, ..(*self.names()).clone() };
+            let names = Names::clone(&self.names());
             let registry = Arc::new(self.sharing_rows(host.clone(), local, names));
             host.spawn_until_drained(start::run_own_node(registry.clone()));
             Ok(registry)
@@ -106,7 +106,7 @@ async fn keep_tidying(registry: Arc<Registry>, own: Option<String>) {
 
 async fn tidy(registry: &Registry, catalog: Catalog, own: Option<&str>) -> Result<(), ApiError> {
     let host = registry.host();
-    if !host.has(Feature::ConsulNodes) || host.system()?.is_read_only() {
+    if host.system()?.is_read_only() {
         return Ok(());
     }
     // The shared node has the service `consul`, and is otherwise registered by the first request to a client port.

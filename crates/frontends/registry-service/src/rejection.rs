@@ -1,4 +1,4 @@
-//! Invalid requests that Consul answers with 500. Althing does so only with `--strict-consul`.
+//! Invalid requests that Consul answers with 500. Consul's routes do the same, and Althing's own routes answer 400.
 
 use std::fmt::Display;
 
@@ -9,12 +9,7 @@ const CODE: &str = "rejected";
 
 /// An error with the status 400, or Consul's.
 pub(crate) fn rejected(message: impl Display) -> ApiError {
-    rejected_with(StatusCode::BAD_REQUEST, message)
-}
-
-/// An error with this status, or Consul's.
-pub(crate) fn rejected_with(status: StatusCode, message: impl Display) -> ApiError {
-    ApiError::new(status, CODE, message)
+    ApiError::new(StatusCode::BAD_REQUEST, CODE, message)
 }
 
 /// Other errors keep their status.

@@ -70,7 +70,7 @@ pub(crate) async fn watch_members(registry: &Registry, client: &dyn MemberClient
                 tracing::debug!(%error, "no member confirms that it has a leader");
                 missed.saturating_add(1)
             }
-            // Any other refusal comes from a member too. Releases up to 0.6.0 lack the route.
+            // Any other refusal comes from a member too.
             Ok(()) | Err(_) => 0,
         };
         reached!("an agent finds that it is cut off", if missed == MISSED_PINGS_MAX);

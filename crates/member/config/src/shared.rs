@@ -32,7 +32,7 @@ enum Form {
     PrivateList,
 }
 
-const MUST_AGREE: [(&str, Form); 9] = [
+const MUST_AGREE: [(&str, Form); 8] = [
     ("allow-outbound", Form::PrivateList),
     ("auth-token", Form::Kind),
     ("datacenter", Form::Text),
@@ -41,7 +41,6 @@ const MUST_AGREE: [(&str, Form); 9] = [
     ("max-txn-ops", Form::Size),
     ("prefix-priorities", Form::PrivateList),
     ("prefix-quotas", Form::PrivateList),
-    ("strict-consul", Form::Switch),
 ];
 
 const SHOULD_AGREE: [(&str, Form); 20] = [

@@ -22,8 +22,6 @@ use super::{LISTENER, Metadata, member_name, process_of};
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long an agent that this member has never heard of may take to show up: two full exchanges.
 const UNKNOWN_GRACE: Duration = Duration::from_secs(60);
-/// Agents up to 0.7.0 announce that they leave even if they are to return, as for their upgrade. They get about as long as after a crash.
-const LEFT_GRACE: Duration = Duration::from_secs(10);
 
 /// Runs in every member that gossips.
 #[derive(Clone)]
@@ -162,7 +160,6 @@ fn action(state: Option<State>, absent_for: Duration, deregister_after: Duration
         Some(State::Suspect) => Action::Wait,
         None if absent_for < UNKNOWN_GRACE => Action::Wait,
         _ if absent_for >= deregister_after => Action::Deregister,
-        Some(State::Left) if absent_for < LEFT_GRACE => Action::Wait,
         Some(State::Dead) => Action::SetHealth(Status::Critical, "The agent does not answer probes"),
         Some(State::Left) => Action::SetHealth(Status::Critical, "The agent has stopped"),
         None => Action::SetHealth(Status::Critical, "The agent is not in the gossip group"),
@@ -196,7 +193,6 @@ mod tests {
         let is_critical = |action| matches!(action, Action::SetHealth(Status::Critical, _));
         assert_eq!(after(Some(State::Suspect), 0), Action::Wait);
         assert!(is_critical(after(Some(State::Dead), 0)) && is_critical(after(Some(State::Left), 99)));
-        assert_eq!(after(Some(State::Left), 9), Action::Wait, "it may be restarting");
         assert_eq!(action(Some(State::Left), Duration::ZERO, Duration::ZERO), Action::Deregister);
         assert_eq!(after(Some(State::Dead), 100), Action::Deregister);
         assert_eq!(after(None, 59), Action::Wait, "this member may have just restarted");

@@ -49,10 +49,10 @@ pub struct Node {
     pub meta: BTreeMap<String, String>,
     /// Further addresses, by purpose.
     pub tagged_addresses: BTreeMap<String, String>,
-    /// From cluster version 3 on: what its agent's files define, which an agent with a new data directory does not adopt.
+    /// What its agent's files define, which an agent with a new data directory does not adopt.
     #[serde(skip_serializing_if = "FromFiles::is_empty")]
     pub from_files: FromFiles,
-    /// From cluster version 6 on: the id of the member that acts as its agent.
+    /// The id of the member that acts as its agent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member: Option<u64>,
 }

@@ -13,7 +13,7 @@ use crate::differential::DifferentialOptions;
 
 pub(super) fn run(althing: &Althing, options: &DifferentialOptions) -> anyhow::Result<()> {
     let program = tools::consul()?;
-    let flags = ["--datacenter=east", "--strict-consul"];
+    let flags = ["--datacenter=east"];
     let cluster = Cluster::plan(althing, 3)?.with_flags(&flags).with_ports(&["gossip"])?.started()?;
     let consul = Server::consul_from(&program, cluster.dir(), &["-log-level=warn"])?;
     let mut python = Command::new("python3");

@@ -21,8 +21,7 @@ pub struct Server {
 }
 
 pub fn member(althing: &Althing) -> anyhow::Result<Cluster> {
-    let flags =
-        ["--allow-outbound=127.0.0.1", "--datacenter=east", "--dns-domain=example.test", "--strict-consul"];
+    let flags = ["--allow-outbound=127.0.0.1", "--datacenter=east", "--dns-domain=example.test"];
     let cluster = Cluster::plan(althing, 1)?.with_flags(&flags).with_ports(&["gossip"])?.started()?;
     until_ok("the registry answers", || get(cluster.port("default", 0), "/v1/catalog/nodes"))?;
     Ok(cluster)

@@ -212,7 +212,7 @@ fn health_reply(call: &Call<'_>, (status, word): (Status, &'static str), record:
 
 /// Consul answers with JSON even for an unknown instance or service.
 fn no_health(call: &Call<'_>, message: &str, record: &Value) -> Reply {
-    if !call.names.is_strict || call.param("format") == Some("text") {
+    if call.param("format") == Some("text") {
         return Err(ApiError::not_found(message));
     }
     let mut response = call.json(record);

@@ -13,7 +13,7 @@ use http_body_util::BodyExt;
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serde_json::Value;
-use service_kit::{ApiError, Feature, Identity, go_duration, json};
+use service_kit::{ApiError, Identity, go_duration, json};
 use serving::http::{Body, full_body};
 use serving::routes::{
     Access, Intercepted, Interceptor, Methods, Operation, Pending, Route, handler, path_parameter,
@@ -30,7 +30,6 @@ use crate::rejection::{rejected, with_consuls_status};
 use crate::renderings::{Query, Render, Rendering};
 use crate::rights::{Caller, Rights};
 use crate::state::State;
-use crate::state::identity::Case;
 use crate::stats::InFlight;
 use crate::waits::{self, FRESH};
 use crate::watchers::Topic;
@@ -70,6 +69,7 @@ pub(crate) fn call_route<C: Caller>(
     answer: impl for<'c> Fn(&'c Call<'c>) -> Pending<'c, Reply> + Copy + Send + Sync + 'static,
 ) -> Route<C> {
     let needs_system = methods != Methods::Fallback;
+    let is_consuls = path.starts_with("/v1");
     let serve = move |registry: Arc<Registry>, caller: C, request| async move {
         let reply = async {
             let call = Call::read(&registry, caller.identity(), request).await?;
@@ -78,7 +78,7 @@ pub(crate) fn call_route<C: Caller>(
             }
             answer(&call).await
         };
-        let adjust = |error| if registry.names().is_strict { with_consuls_status(error) } else { error };
+        let adjust = |error| if is_consuls { with_consuls_status(error) } else { error };
         Ok(reply.await.map_err(adjust).unwrap_or_else(render))
     };
     let scope = match path.split('/').nth(2) {
@@ -206,19 +206,6 @@ impl<'r> Call<'r> {
         self.param(name).map(parse).transpose()
     }
 
-    /// Whether strict mode is on, and the cluster's version allows the rows that only this mode writes.
-    pub fn has_strict_rows(&self) -> bool {
-        self.names.is_strict
-            && match &self.registry.backend {
-                Backend::Member(host) => host.has(Feature::ConsulNodes),
-                Backend::Agent { .. } => self.names.claims_names,
-            }
-    }
-
-    pub(super) fn case(&self) -> Case {
-        if self.has_strict_rows() { Case::Ignored } else { Case::Exact }
-    }
-
     /// Refuses another datacenter, and the scopes that only Consul has.
     pub(super) fn check_tenancy(&self) -> Result<(), ApiError> {
         self.check_datacenter(self.param("dc").unwrap_or_default())?;
@@ -344,10 +331,7 @@ impl<'r> Call<'r> {
     pub fn as_query(&self) -> Query {
         let params: Vec<_> =
             self.query.iter().filter(|(name, _)| !UNRENDERED_PARAMS.contains(&name.as_str())).collect();
-        Query {
-            text: format!("{:?}", (&self.path, params, &self.names.datacenter, self.has_strict_rows())),
-            rights: None,
-        }
+        Query { text: format!("{:?}", (&self.path, params, &self.names.datacenter)), rights: None }
     }
 
     fn as_json(

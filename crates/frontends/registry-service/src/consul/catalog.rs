@@ -12,8 +12,8 @@ use super::call::{Call, Reply};
 use super::fields::Fields;
 use super::filter::{Filter, Schema};
 use super::{definitions, health, records};
-use crate::rejection::rejected_with;
-use crate::state::identity::{self, Case};
+use crate::rejection::rejected;
+use crate::state::identity;
 use crate::state::{Transaction, catalog};
 use crate::watchers::Topic;
 
@@ -72,12 +72,11 @@ pub(super) async fn service(call: &Call<'_>, name: &str) -> Reply {
 pub(super) async fn node(call: &Call<'_>, name: &str, layout: Layout) -> Reply {
     let filter = Filter::of(call, Schema::Service)?;
     let name = name.to_owned();
-    let case = call.case();
     call.list(Topic::Instances, move |state, names| {
         let known = &state.catalog;
-        let by_id = || known.node_with_id(&name).filter(|_| names.is_strict);
-        let Some(node) = known.node(&case.node(known, &name)).or_else(by_id) else {
-            let has_record = names.is_strict && matches!(layout, Layout::List);
+        let by_id = || known.node_with_id(&name);
+        let Some(node) = known.node(&identity::node_name(known, &name)).or_else(by_id) else {
+            let has_record = matches!(layout, Layout::List);
             return Ok(if has_record { json!({ "Node": null, "Services": null }) } else { Value::Null });
         };
         let instances = filter.apply(known.instances_on(&node.name).map(records::node_service));
@@ -92,10 +91,7 @@ pub(super) async fn node(call: &Call<'_>, name: &str, layout: Layout) -> Reply {
 
 pub(super) async fn register(call: &Call<'_>) -> Reply {
     let registration = Registration::parse(call)?;
-    let plan = |txn: &mut Transaction<'_>| match call.case() {
-        Case::Exact => registration.plan(call, txn, Case::Exact),
-        Case::Ignored => registration.with_claimed_names(txn).plan(call, txn, Case::Ignored),
-    };
+    let plan = |txn: &mut Transaction<'_>| registration.with_claimed_names(txn).plan(call, txn);
     call.registry.update_node(&registration.node.name, plan).await?;
     Ok(call.json(&true))
 }
@@ -110,14 +106,13 @@ pub(super) async fn deregister(call: &Call<'_>) -> Reply {
     fields.finish()?;
     let plan = |txn: &mut Transaction<'_>| {
         let known = &txn.state().catalog;
-        let case = call.case();
-        let node = case.node(known, &node);
+        let node = identity::node_name(known, &node);
         if let Some(id) = &instance {
-            let key = &case.instance(known, &node, id);
+            let key = &identity::instance_key(known, &node, id);
             call.rights.write_instance(known, key)?;
             Ok(catalog::deregister_instance(txn, key))
         } else if let Some(id) = &check {
-            let key = &case.check(known, &node, id);
+            let key = &identity::check_key(known, &node, id);
             known.check(key).map_or(Ok(()), |check| call.rights.write_check(known, check))?;
             Ok(catalog::deregister_check(txn, key))
         } else {
@@ -191,11 +186,9 @@ impl Registration {
         claimed
     }
 
-    fn plan(&self, call: &Call<'_>, txn: &mut Transaction<'_>, case: Case) -> Result<(), ApiError> {
+    fn plan(&self, call: &Call<'_>, txn: &mut Transaction<'_>) -> Result<(), ApiError> {
         let known = &txn.state().catalog;
-        if case == Case::Ignored {
-            identity::check_node_id(known, &self.node)?;
-        }
+        identity::check_node_id(known, &self.node)?;
         // The row of an agent or of the members is theirs to write.
         let keeps_node = txn.node(&self.node.name).is_some_and(|old| {
             self.skips_node_update || old.kind != NodeKind::External || **old == self.node
@@ -206,9 +199,7 @@ impl Registration {
                 return Err(ApiError::invalid("Address: is required"));
             }
             // As in Consul, a renamed node loses its instances, checks and sessions.
-            if case == Case::Ignored
-                && let Some(old_name) = identity::claim_node_id(txn, &self.node)?
-            {
+            if let Some(old_name) = identity::claim_node_id(txn, &self.node)? {
                 reached!("a node is renamed by its id");
                 call.rights.write_node(&old_name)?;
                 catalog::deregister_node(txn, &old_name);
@@ -226,10 +217,10 @@ impl Registration {
         for check in &others {
             call.rights.write_check(known, check)?;
             if !check.instance.is_empty() && txn.instance(&Key::new(&check.node, &check.instance)).is_none() {
-                return Err(rejected_with(
-                    http::StatusCode::NOT_FOUND,
-                    format_args!("failed inserting check: Missing service registration {:?}", check.instance),
-                ));
+                return Err(rejected(format_args!(
+                    "failed inserting check: Missing service registration {:?}",
+                    check.instance
+                )));
             }
             catalog::register_check(txn, check)?;
         }

@@ -15,7 +15,7 @@ use url::Url;
 
 use super::fields::Fields;
 use crate::monitor;
-use crate::rejection::rejected_with;
+use crate::rejection::rejected;
 use crate::state::Script;
 use crate::state::catalog::{LIVENESS_CHECK, MEMBERS_SERVICE};
 use crate::xds::Limits;
@@ -342,16 +342,11 @@ fn script(fields: &mut Fields, scripts: Scripts) -> Result<Option<Script>, ApiEr
         fields.get::<Vec<String>>("Args")?.into_iter().chain(fields.get::<Vec<String>>("ScriptArgs")?);
     let Some(program) = words.next() else { return Ok(None) };
     match scripts {
-        Scripts::Remote => Err(rejected_with(
-            http::StatusCode::NOT_IMPLEMENTED,
-            format_args!(
-                "Scripts are disabled on this agent from remote calls: {}",
-                fields.invalid(
-                    "Args",
-                    "define the check in a file of an agent with --enable-local-script-checks"
-                )
-            ),
-        )),
+        Scripts::Remote => Err(rejected(format_args!(
+            "Scripts are disabled on this agent from remote calls: {}",
+            fields
+                .invalid("Args", "define the check in a file of an agent with --enable-local-script-checks")
+        ))),
         Scripts::Disabled => Err(fields.invalid("Args", "a script check needs --enable-local-script-checks")),
         Scripts::Allowed => {
             let schedule = schedule(fields, SCRIPT_TIMEOUT_DEFAULT)?

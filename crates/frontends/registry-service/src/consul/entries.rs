@@ -62,7 +62,7 @@ pub(super) async fn put(call: &Call<'_>, key: &str) -> Reply {
             Ok(true)
         }
         (None, Some(session), _) => entries::acquire(txn, key, &content, session),
-        (None, None, Some("")) if call.names.is_strict => Err(rejected("missing session")),
+        (None, None, Some("")) => Err(rejected("missing session")),
         (None, None, Some(session)) => Ok(entries::release(txn, key, &content, session)),
     };
     Ok(call.json(&call.registry.update(plan).await?))
@@ -88,9 +88,6 @@ pub(super) async fn delete(call: &Call<'_>, key: &str) -> Reply {
 /// Consul removes empty segments, `.` and `..` from a path. A transaction or an earlier release may have stored keys with them, so a
 /// folder that exists under its literal name is left alone.
 pub(super) async fn key_of_path(call: &Call<'_>, path: String) -> Result<String, ApiError> {
-    if !call.names.is_strict {
-        return Ok(path);
-    }
     let is_plain = |segment: &&str| !matches!(segment.trim_end_matches('/'), "" | "." | "..");
     let Some(position) = path.split_inclusive('/').position(|segment| !is_plain(&segment)) else {
         return Ok(path);

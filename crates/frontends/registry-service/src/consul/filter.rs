@@ -18,24 +18,22 @@ use super::call::Call;
 /// A request's conditions on records.
 pub(super) struct Filter {
     schema: Schema,
-    is_strict: bool,
     expression: Option<Expression>,
-    node_meta: Vec<(String, String)>,
+    node_meta: BTreeMap<String, String>,
 }
 
 impl Filter {
     pub fn of(call: &Call<'_>, schema: Schema) -> Result<Filter, ApiError> {
-        let is_strict = call.names.is_strict;
         let pairs = call.params("node-meta").map(|text| {
             let (key, value) = text.split_once(':').unwrap_or((text, ""));
             (key.to_owned(), value.to_owned())
         });
         // Consul takes the last value of a key.
-        let node_meta = if is_strict { Vec::from_iter(BTreeMap::from_iter(pairs)) } else { pairs.collect() };
+        let node_meta = pairs.collect();
         let text = call.param("filter").filter(|text| !text.trim().is_empty());
-        let expression = text.map(|text| compile(text, schema, is_strict)).transpose();
+        let expression = text.map(|text| compile(text, schema)).transpose();
         let expression = expression.map_err(|reason| ApiError::invalid(format_args!("filter: {reason}")))?;
-        Ok(Filter { schema, is_strict, expression, node_meta })
+        Ok(Filter { schema, expression, node_meta })
     }
 
     pub fn has_expression(&self) -> bool {
@@ -47,27 +45,23 @@ impl Filter {
     }
 
     pub fn keeps(&self, record: &Value) -> bool {
-        self.expression
-            .as_ref()
-            .is_none_or(|expression| expression.holds(record, self.schema.record(), self.is_strict))
+        self.expression.as_ref().is_none_or(|expression| expression.holds(record, self.schema.record()))
     }
 
-    /// The records to keep. In strict mode they get Consul's order.
+    /// The records to keep, in Consul's order.
     pub fn apply(&self, records: impl IntoIterator<Item = Value>) -> Vec<Value> {
         let mut kept: Vec<Value> = records.into_iter().filter(|record| self.keeps(record)).collect();
-        if self.is_strict {
-            kept.sort_by_cached_key(|record| {
-                let names = self.schema.order().iter().filter_map(|name| record.pointer(name)?.as_str());
-                Vec::from_iter(names.map(str::to_lowercase))
-            });
-        }
+        kept.sort_by_cached_key(|record| {
+            let names = self.schema.order().iter().filter_map(|name| record.pointer(name)?.as_str());
+            Vec::from_iter(names.map(str::to_lowercase))
+        });
         kept
     }
 }
 
-fn compile(text: &str, schema: Schema, is_strict: bool) -> Result<Expression, String> {
+fn compile(text: &str, schema: Schema) -> Result<Expression, String> {
     let expression = parse(text)?;
-    expression.check(schema.record(), is_strict)?;
+    expression.check(schema.record())?;
     Ok(expression)
 }
 
@@ -100,27 +94,21 @@ mod tests {
             ("Service.Meta.missing matches `.*`", false),
             ("Service.Port == `0x50`", true),
         ] {
-            for is_strict in [false, true] {
-                assert_eq!(judge(text, &record, is_strict), Some(expected), "{text}");
-            }
+            assert_eq!(judge(text, &record), Some(expected), "{text}");
         }
     }
 
     #[test]
-    fn strict_mode_checks_whole_selectors_and_their_types() {
+    fn whole_selectors_and_their_types_are_checked() {
         let record = json!({ "Service": { "Tags": ["canary"], "Port": 80, "Meta": {} } });
-        for (text, by_default, strictly) in [
-            ("Servce.Port == 80", None, None),
-            ("canary not in Service.Tag", Some(true), None),
-            ("Service.Tags != canary", Some(true), None),
-            ("Service.Port == eighty", Some(false), None),
-            ("Service.Meta.env == ``", Some(true), Some(false)),
+        for (text, expected) in [
+            ("Servce.Port == 80", None),
+            ("canary not in Service.Tag", None),
+            ("Service.Tags != canary", None),
+            ("Service.Port == eighty", None),
+            ("Service.Meta.env == ``", Some(false)),
         ] {
-            assert_eq!(
-                (judge(text, &record, false), judge(text, &record, true)),
-                (by_default, strictly),
-                "{text}"
-            );
+            assert_eq!(judge(text, &record), expected, "{text}");
         }
     }
 
@@ -144,8 +132,8 @@ mod tests {
     }
 
     /// `None` if the filter is refused.
-    fn judge(text: &str, record: &Value, is_strict: bool) -> Option<bool> {
+    fn judge(text: &str, record: &Value) -> Option<bool> {
         let schema = Schema::ServiceHealth;
-        Some(compile(text, schema, is_strict).ok()?.holds(record, schema.record(), is_strict))
+        Some(compile(text, schema).ok()?.holds(record, schema.record()))
     }
 }

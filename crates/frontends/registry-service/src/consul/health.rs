@@ -6,14 +6,14 @@ use serde_json::Value;
 use super::call::{Call, Reply};
 use super::filter::{Filter, Schema};
 use super::records;
+use crate::state::identity;
 use crate::watchers::Topic;
 
 pub(super) async fn service(call: &Call<'_>, name: &str) -> Reply {
     let only_passing = call.flag("passing")?.unwrap_or(false);
-    let is_strict = call.names.is_strict;
     let record = move |endpoint: &Endpoint, datacenter: &str| {
         let is_listed = !only_passing || endpoint.status() == Status::Passing;
-        Vec::from_iter(is_listed.then(|| records::service_health(endpoint, datacenter, is_strict)))
+        Vec::from_iter(is_listed.then(|| records::service_health(endpoint, datacenter)))
     };
     let reply = list_endpoints(call, name, Schema::ServiceHealth, record).await?;
     if let Some(state) = call.registry.loaded().filter(|_| only_passing) {
@@ -32,11 +32,9 @@ pub(super) async fn service_checks(call: &Call<'_>, name: &str) -> Reply {
 
 pub(super) async fn node_checks(call: &Call<'_>, node: &str) -> Reply {
     let node = node.to_owned();
-    let case = call.case();
     // Consul ignores `?node-meta` here.
-    let obeys_node_meta = !call.names.is_strict;
-    list_checks(call, obeys_node_meta, move |catalog| {
-        let node = case.node(catalog, &node);
+    list_checks(call, false, move |catalog| {
+        let node = identity::node_name(catalog, &node);
         catalog.checks_on(&node).cloned().collect()
     })
     .await
@@ -58,8 +56,7 @@ pub(super) async fn list_endpoints(
     let filter = Filter::of(call, schema)?;
     let name = name.to_ascii_lowercase();
     // Consul looks for an empty tag too, and ignores tags when it lists checks.
-    let is_obeyed = |tag: &&str| if call.names.is_strict { schema != Schema::Check } else { !tag.is_empty() };
-    let tags: Vec<_> = call.params("tag").filter(is_obeyed).map(str::to_owned).collect();
+    let tags: Vec<_> = call.params("tag").filter(|_| schema != Schema::Check).map(str::to_owned).collect();
     call.list(Topic::Service(name.clone()), move |state, names| {
         let has_tags = |endpoint: &Endpoint| tags.iter().all(|tag| endpoint.has_tag(tag));
         let endpoints = state.catalog.service(&name).into_iter().flat_map(|service| service.endpoints());

@@ -55,14 +55,12 @@ pub(super) fn catalog_service(endpoint: &Endpoint, datacenter: &str) -> Value {
 }
 
 /// An element of `/v1/health/service/NAME`.
-pub(super) fn service_health(endpoint: &Endpoint, datacenter: &str, is_strict: bool) -> Value {
+pub(super) fn service_health(endpoint: &Endpoint, datacenter: &str) -> Value {
     let mut node = node(&endpoint.node, datacenter);
     node["Address"] = endpoint.node_address().into();
     let owner = |check: &Check| (!check.instance.is_empty()).then_some(&*endpoint.instance);
     let mut checks = Vec::from_iter(&endpoint.checks);
-    if is_strict {
-        checks.sort_by_cached_key(|check| (!check.instance.is_empty(), check.id.to_lowercase()));
-    }
+    checks.sort_by_cached_key(|check| (!check.instance.is_empty(), check.id.to_lowercase()));
     let checks: Vec<Value> = checks.into_iter().map(|check| check_of(check, owner(check))).collect();
     json!({ "Node": node, "Service": node_service(&endpoint.instance), "Checks": checks })
 }

@@ -14,6 +14,7 @@ use crate::heartbeats::written_or_confirmed;
 use crate::rejection::rejected;
 use crate::rights::Rights;
 use crate::state::catalog::LIVENESS_CHECK;
+use crate::state::identity;
 use crate::state::{AsWritten, Behavior, Session, Transaction, sessions};
 use crate::watchers::Topic;
 
@@ -36,7 +37,7 @@ pub(super) async fn create(call: &Call<'_>) -> Reply {
     let plan = |txn: &mut Transaction<'_>| {
         // On another machine's node, the session would outlive this one.
         call.registry.guard_owner(txn)?;
-        sessions::create(txn, &session, call.case())
+        sessions::create(txn, &session)
     };
     call.registry.update(plan).await?;
     Ok(call.json(&json!({ "ID": session.id })))
@@ -78,9 +79,8 @@ pub(super) async fn info(call: &Call<'_>, id: &str) -> Reply {
 
 pub(super) async fn list(call: &Call<'_>, node: Option<&str>) -> Reply {
     let node = node.map(str::to_owned);
-    let case = call.case();
     call.list(Topic::Sessions, move |state, _| {
-        let node = node.map(|node| case.node(&state.catalog, &node));
+        let node = node.map(|node| identity::node_name(&state.catalog, &node));
         let is_wanted = |session: &Session| node.as_ref().is_none_or(|node| session.node == *node);
         Ok(state.sessions.values().filter(|session| is_wanted(session)).map(records::session).collect())
     })
@@ -119,7 +119,7 @@ fn parse(call: &Call<'_>) -> Result<Session, ApiError> {
         }
         Some(delay) => delay,
     };
-    let written = AsWritten { ttl: ttl_text, ..checks(&mut fields, call.has_strict_rows())? };
+    let written = AsWritten { ttl: ttl_text, ..checks(&mut fields)? };
     Ok(Session {
         id: random_uuid(),
         name: definitions::name(&mut fields, "Name")?.unwrap_or_default(),
@@ -128,18 +128,18 @@ fn parse(call: &Call<'_>) -> Result<Session, ApiError> {
         ttl_ms: ttl.map(millis),
         lock_delay_ms: millis(lock_delay.min(LOCK_DELAY_MAX)),
         behavior,
-        as_written: call.has_strict_rows().then_some(written),
+        as_written: Some(written),
     })
 }
 
 /// Without a list of its own, a session depends on its node's liveness. In Consul, a list in `Checks` only adds to that.
-fn checks(fields: &mut Fields, is_strict: bool) -> Result<AsWritten, ApiError> {
+fn checks(fields: &mut Fields) -> Result<AsWritten, ApiError> {
     let liveness = vec![LIVENESS_CHECK.to_owned()];
     let (checks, node_checks) =
         match (fields.optional::<Vec<String>>("Checks")?, fields.optional("NodeChecks")?) {
             (None, None) => (Vec::new(), liveness),
             (Some(old), None) if old == liveness => (Vec::new(), liveness),
-            (Some(old), None) if is_strict && !old.is_empty() => (old, liveness),
+            (Some(old), None) if !old.is_empty() => (old, liveness),
             (old, new) => (old.unwrap_or_default(), new.unwrap_or_default()),
         };
     let mut service_checks = Vec::new();

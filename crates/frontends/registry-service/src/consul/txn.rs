@@ -86,11 +86,8 @@ pub(super) async fn run(call: &Call<'_>) -> Reply {
     };
     let (revision, (results, errors)) = call.registry.update_with_revision(plan).await?;
     if !errors.is_empty() {
-        let is_malformed =
-            |operation: &Operation| matches!(operation.verb, Verb::Unknown(_)) || !operation.has_key();
-        let is_conflict = call.names.is_strict || !operations.iter().any(is_malformed);
         let mut response = call.json(&json!({ "Results": null, "Errors": errors }));
-        *response.status_mut() = if is_conflict { StatusCode::CONFLICT } else { StatusCode::BAD_REQUEST };
+        *response.status_mut() = StatusCode::CONFLICT;
         return Ok(response);
     }
     let results: Vec<Value> = results.iter().map(|found| found.record(revision)).collect();

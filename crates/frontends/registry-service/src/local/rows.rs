@@ -1,6 +1,5 @@
 //! An agent's rows in memory, and how its data directory, its files and the catalog fill them. Nothing here does I/O.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -126,30 +125,9 @@ impl Rows {
         }
     }
 
-    /// The instances whose local definitions win over the catalog's: those from files, and those not yet copied.
-    pub(super) fn pinned(&self) -> BTreeSet<String> {
-        let checks = self.state.catalog.checks().filter(|check| self.from_files.checks.contains(&check.id));
-        let ids = checks.map(|check| &check.instance).chain(&self.from_files.instances);
-        ids.chain(self.state.uncopied.keys()).cloned().collect()
-    }
-
-    /// Takes the catalog's definitions of those `differing` instances that are not pinned. A node that was removed is restored whole.
-    pub(super) fn take_edits(&mut self, remote: &Catalog, differing: BTreeSet<Key>) {
-        if remote.node(&self.node.name).is_none() {
-            let revision = self.state.revision();
-            return self.state.uncopied.extend(differing.into_iter().map(|key| (key.id, revision)));
-        }
-        let (pinned, uncopied) = (self.pinned(), self.state.uncopied.clone());
-        for key in differing.iter().filter(|key| !pinned.contains(&key.id)) {
-            self.apply(|txn| take_instance(txn, remote, key, &pinned));
-        }
-        self.state.uncopied = uncopied;
-    }
-
-    /// Notes in the node's row what files define, if the cluster's version allows it.
+    /// Notes in the node's row what files define.
     pub(super) fn list_files(&mut self) {
-        let from_files =
-            if self.names.lists_files { FromFiles::clone(&self.from_files) } else { FromFiles::default() };
+        let from_files = FromFiles::clone(&self.from_files);
         let node =
             self.state.catalog.node(&self.node.name).map(|node| Node { from_files, ..Node::clone(node) });
         self.apply(|txn| node.iter().for_each(|node| catalog::register_node(txn, node)));
@@ -281,38 +259,4 @@ fn unchecked(check: &Check) -> Check {
 /// A check without the result that the agent finds. The status of a manual check is given with it.
 fn definition(check: &Check) -> Check {
     if check.kind == CheckKind::Manual { check.clone() } else { unchecked(check) }
-}
-
-fn check_definitions(rows: &Catalog, instance: &Key) -> Vec<Check> {
-    let checks = rows.checks_of(instance).filter(|check| check.id != catalog::LIVENESS_CHECK);
-    checks.map(|check| definition(check)).collect()
-}
-
-/// Whether an instance and its checks differ at most in their results.
-pub(super) fn is_defined_alike(a: &Catalog, b: &Catalog, key: &Key) -> bool {
-    a.instance(key).map(|it| &it.value) == b.instance(key).map(|it| &it.value)
-        && check_definitions(a, key) == check_definitions(b, key)
-}
-
-fn take_instance(txn: &mut Transaction<'_>, remote: &Catalog, key: &Key, pinned: &BTreeSet<String>) {
-    let own = &txn.state().catalog;
-    match (own.instance(key), remote.instance(key)) {
-        (None, None) => {}
-        (Some(_), None) => txn.delete(&RowKey::Instance(key.clone())),
-        (Some(ours), Some(theirs)) if ours.value == theirs.value => {}
-        (_, Some(theirs)) => txn.put(&Row::Instance(Instance::clone(theirs))),
-    }
-    let (ours, theirs) = (check_definitions(own, key), check_definitions(remote, key));
-    for check in ours.iter().filter(|check| theirs.iter().all(|kept| kept.id != check.id)) {
-        txn.delete(&RowKey::Check(check.key()));
-    }
-    for check in theirs.into_iter().filter(|check| !ours.contains(check)) {
-        match own.check(&check.key()) {
-            Some(same_id) if pinned.contains(&same_id.instance) => {}
-            Some(edited) if edited.instance == check.instance && check.kind != CheckKind::Manual => {
-                catalog::set_status(txn, &check, edited.status, &edited.output)
-            }
-            _ => txn.put(&Row::Check(check)),
-        }
-    }
 }

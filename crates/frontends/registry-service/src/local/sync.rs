@@ -1,7 +1,6 @@
 //! Makes the catalog's rows of an agent's node equal to the agent's own, whichever side has changed.
 //!
-//! Results always come from the agent. A definition that was edited in the catalog replaces the agent's, unless that is pinned
-//! (`Rows::pinned`) or `--strict-consul` is on.
+//! As in Consul, the agent undoes what is edited in the catalog, but for tags that others may override.
 //!
 //! An instance is written together with its checks, so it is never listed without them. One that the members refuse holds up no other.
 
@@ -16,7 +15,6 @@ use service_kit::ApiError;
 use sim_hooks::knob;
 
 use super::Local;
-use super::rows::is_defined_alike;
 use crate::handle::{Registry, wait_for};
 use crate::state::catalog::{self, LIVENESS_CHECK};
 use crate::state::{State, Transaction};
@@ -137,7 +135,7 @@ async fn round(registry: &Registry, local: &Local, copied_tags: &mut Tags) -> Re
     // After a failure the copy may lack a commit whose answer was lost.
     let has_failed = local.progress.borrow().error.is_some();
     let before = local.state();
-    // A stale copy must not be mistaken for an edit, or for proof that a definition was copied.
+    // A stale copy must not be mistaken for proof that a definition was copied.
     let is_idle = |remote: &State| {
         before.uncopied.is_empty() && differing(&before.catalog, &remote.catalog, name).is_empty()
     };
@@ -146,18 +144,14 @@ async fn round(registry: &Registry, local: &Local, copied_tags: &mut Tags) -> Re
         _ => registry.latest().await?,
     };
     registry.check_owner(&remote.catalog)?;
-    let is_strict = registry.names().is_strict;
-    let (own, pinned) = local
+    let own = local
         .change(|rows| {
             rows.names = (*registry.names()).clone();
             rows.adopt(&remote.catalog);
             rows.list_files();
-            if !is_strict {
-                rows.take_edits(&remote.catalog, differing(&rows.state.catalog, &remote.catalog, name));
-            }
             rows.inherit_results(&remote.catalog);
             rows.apply(|txn| take_overridden_tags(txn, &remote.catalog, copied_tags));
-            Ok((rows.state.catalog.clone(), rows.pinned()))
+            Ok(rows.state.catalog.clone())
         })
         .await?;
     let node = own.node(name).expect("the agent's node is never deleted locally");
@@ -179,7 +173,7 @@ async fn round(registry: &Registry, local: &Local, copied_tags: &mut Tags) -> Re
     for batch in std::iter::once(of_node).chain(of_instances.chunks(COMMITS_IN_FLIGHT.get())) {
         let mut commits = Vec::new();
         for key in batch {
-            commits.push(copy(registry, &own, key, is_strict || pinned.contains(&key.id)));
+            commits.push(copy(registry, &own, key));
         }
         for (key, result) in batch.iter().zip(join_all(commits).await) {
             match result {
@@ -256,14 +250,10 @@ fn has_false_health(own: &Catalog, remote: &Catalog, node: &str) -> bool {
     checks.any(|check| own.check(&check.key()).is_none_or(|known| check.status < known.status))
 }
 
-/// Unless it `overwrites`, an edit that has just been made is left for the next round.
-async fn copy(registry: &Registry, own: &Catalog, key: &Key, overwrites: bool) -> Result<(), ApiError> {
+async fn copy(registry: &Registry, own: &Catalog, key: &Key) -> Result<(), ApiError> {
     let plan = |txn: &mut Transaction<'_>| {
         txn.node(&key.node).ok_or_else(|| ApiError::unavailable("this node was just deregistered"))?;
         registry.guard_owner(txn)?;
-        if !overwrites && !is_defined_alike(own, &txn.state().catalog, key) {
-            return Ok(());
-        }
         match (own.instance(key), txn.instance(key)) {
             (None, None) => {}
             (None, Some(_)) => txn.delete(&RowKey::Instance(key.clone())),

@@ -10,32 +10,23 @@ use super::catalog::LIVENESS_CHECK;
 use super::transaction::Transaction;
 use crate::rejection::rejected;
 
-/// How a client's names are compared with the stored ones.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Case {
-    Exact,
-    Ignored,
+/// The stored spelling of a node's name, or else the given one.
+pub(crate) fn node_name(catalog: &Catalog, name: &str) -> String {
+    spelling(catalog, &RowKey::Node(name.to_owned()))
 }
 
-impl Case {
-    pub fn node(self, catalog: &Catalog, name: &str) -> String {
-        self.spelling(catalog, &RowKey::Node(name.to_owned()))
-    }
+/// The same for an instance. `node` is in its stored spelling.
+pub(crate) fn instance_key(catalog: &Catalog, node: &str, id: &str) -> Key {
+    Key::new(node, &spelling(catalog, &RowKey::Instance(Key::new(node, id))))
+}
 
-    /// `node` is in its stored spelling.
-    pub fn instance(self, catalog: &Catalog, node: &str, id: &str) -> Key {
-        Key::new(node, &self.spelling(catalog, &RowKey::Instance(Key::new(node, id))))
-    }
+/// The same for a check. `node` is in its stored spelling.
+pub(crate) fn check_key(catalog: &Catalog, node: &str, id: &str) -> Key {
+    Key::new(node, &spelling(catalog, &RowKey::Check(Key::new(node, id))))
+}
 
-    /// `node` is in its stored spelling.
-    pub fn check(self, catalog: &Catalog, node: &str, id: &str) -> Key {
-        Key::new(node, &self.spelling(catalog, &RowKey::Check(Key::new(node, id))))
-    }
-
-    fn spelling(self, catalog: &Catalog, key: &RowKey) -> String {
-        let stored = if self == Case::Ignored { catalog.spelling(key) } else { None };
-        stored.unwrap_or(key.name()).to_owned()
-    }
+fn spelling(catalog: &Catalog, key: &RowKey) -> String {
+    catalog.spelling(key).unwrap_or(key.name()).to_owned()
 }
 
 /// The name under which to write a row: that of the row that exists in any case, or else the given one.
@@ -65,7 +56,7 @@ pub(crate) fn claim_node_id(txn: &mut Transaction<'_>, node: &Node) -> Result<Op
         return Err(refusal(format!("it belongs to the agent {}", owner.name)));
     }
     if let Some(namesake) = namesake.filter(|old| !old.id.is_empty() || renamed.is_some()) {
-        let liveness = txn.check(&Case::Ignored.check(known, &node.name, LIVENESS_CHECK));
+        let liveness = txn.check(&check_key(known, &node.name, LIVENESS_CHECK));
         if liveness.is_some_and(|check| check.status != Status::Critical) {
             return Err(refusal(format!("Node name {} is reserved by node {}", node.name, namesake.id)));
         }

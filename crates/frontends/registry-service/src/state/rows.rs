@@ -3,7 +3,7 @@
 //! ```text
 //!   registry/catalog/v1/…         see `service_catalog`
 //!   registry/catalog/version      empty; rewritten with every change of the catalog
-//!   registry/catalog/version/N    empty; from cluster version 6, rewritten when a name with the hash N is claimed
+//!   registry/catalog/version/N    empty; rewritten when a name with the hash N is claimed
 //!   registry/kv/v1/entry/KEY      an Entry
 //!   registry/kv/v1/session/ID     a Session
 //!   registry/kv/v1/delay/KEY      a LockDelay
@@ -48,7 +48,7 @@ pub(crate) struct Session {
     pub ttl_ms: Option<u64>,
     pub lock_delay_ms: u64,
     pub behavior: Behavior,
-    /// From cluster version 6, in strict mode.
+    /// Sessions of earlier releases may lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub as_written: Option<AsWritten>,
 }

@@ -4,7 +4,7 @@ use registry_catalog::{Catalog, Key, Status};
 use service_kit::ApiError;
 use sim_hooks::{knob, reached};
 
-use super::identity::Case;
+use super::identity;
 use super::rows::{Behavior, Entry, Session};
 use super::transaction::Transaction;
 use crate::rejection::rejected;
@@ -15,10 +15,10 @@ knob! {
 }
 const BATCH_BYTES_MAX: usize = 256 << 10;
 
-pub(crate) fn create(txn: &mut Transaction<'_>, session: &Session, case: Case) -> Result<(), ApiError> {
+pub(crate) fn create(txn: &mut Transaction<'_>, session: &Session) -> Result<(), ApiError> {
     let known = &txn.state().catalog;
-    let node = case.node(known, &session.node);
-    let checks = session.checks.iter().map(|id| case.check(known, &node, id).id).collect();
+    let node = identity::node_name(known, &session.node);
+    let checks = session.checks.iter().map(|id| identity::check_key(known, &node, id).id).collect();
     let session = &Session { node, checks, ..session.clone() };
     if txn.node(&session.node).is_none() {
         return Err(rejected(format_args!("Missing node registration: there is no node {:?}", session.node)));

@@ -37,7 +37,7 @@ pub(crate) struct Transaction<'s> {
 pub(crate) struct WriteSet {
     /// The `mod_revision` that each key must have; 0 if it must not exist.
     guards: BTreeMap<String, Revision>,
-    /// The highest `mod_revision` that each key may have. From cluster version 6.
+    /// The highest `mod_revision` that each key may have.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     claims: BTreeMap<String, Revision>,
     /// Keys that must exist, at any revision. Only a member plans with them.

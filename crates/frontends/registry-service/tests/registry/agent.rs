@@ -296,9 +296,8 @@ async fn results_are_current_only_once_a_failure_during_an_outage_is_in_the_cata
 }
 
 #[sim_test::test]
-async fn a_strict_agent_repairs_the_catalog_but_leaves_overridden_tags() {
-    let cluster = TestCluster::start().await;
-    let member = Api::of_strict_member(&cluster);
+async fn an_agent_repairs_the_catalog_but_leaves_overridden_tags() {
+    let (cluster, member) = start().await;
     let (agent, _link) = start_agent(&cluster, &member).await;
     agent.register(json!({ "Name": "web", "Port": 80, "Tags": ["own"], "EnableTagOverride": true })).await;
     for id in ["stray", "web"] {
@@ -346,7 +345,7 @@ async fn a_reload_replaces_what_files_define_or_changes_nothing() {
             .await;
     }
     let remote = std::mem::take(&mut *file.lock().unwrap());
-    assert_eq!(agent.send("PUT", "/v1/agent/service/register", remote.to_string()).await.status, 501);
+    assert_eq!(agent.send("PUT", "/v1/agent/service/register", remote.to_string()).await.status, 500);
     assert_eq!(agent.send("PUT", "/v1/agent/reload", "").await.status, 500);
     assert_eq!(
         column(&member.get("/v1/catalog/node-services/app1").await.body["Services"], "/ID"),
@@ -420,48 +419,25 @@ async fn a_restart_keeps_the_results_of_probes_unless_the_node_was_found_dead() 
 }
 
 #[sim_test::test]
-async fn edits_at_a_member_last_whether_the_agent_runs_or_not() {
-    for restarts in [false, true] {
-        let (cluster, member) = start().await;
-        let (disk, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (mut agent, link) = start_agent_with(&cluster, &member, |settings| {
-            settings.data_dir = DataDir::open(disk.path()).ok()
-        })
-        .await;
-        let web = |id| json!({ "Name": "web", "ID": id, "Check": { "TTL": "1h" } });
-        for id in ["again", "changed", "removed"] {
-            agent.register(web(id)).await;
-        }
-        link.is_cut.store(restarts, Ordering::Relaxed);
-        std::fs::copy(disk.path().join("althing-agent.json"), copy.path().join("althing-agent.json"))
-            .unwrap();
-        for id in ["added", "changed"] {
-            let service = json!({ "ID": id, "Service": "web", "Address": "127.0.0.3" });
-            let check = json!({ "Name": id, "ServiceID": id, "Status": "passing" });
-            member
-                .put("/v1/catalog/register", json!({ "Node": "app1", "Service": service, "Check": check }))
-                .await;
-        }
-        for id in ["removed", "again"] {
-            member.put("/v1/catalog/deregister", json!({ "Node": "app1", "ServiceID": id })).await;
-        }
-        if restarts {
-            (agent, _) = start_agent_with(&cluster, &member, |settings| {
-                settings.data_dir = DataDir::open(copy.path()).ok()
-            })
-            .await;
-        }
-        agent.register(web("again")).await;
-        agent.put("/v1/agent/check/pass/service:changed", json!(null)).await;
+async fn only_a_failed_agents_instance_can_be_removed_at_a_member() {
+    let (cluster, member) = start().await;
+    let (agent, link) = start_agent(&cluster, &member).await;
+    agent.register(json!({ "Name": "web" })).await;
+    link.is_cut.store(true, Ordering::Relaxed);
+    for (liveness, status) in [(Status::Passing, 409), (Status::Critical, 200)] {
+        member.registry.set_node_health("app1", liveness, "").await.unwrap();
+        let answer = member.send("DELETE", "/althing/v1/registry/instances?node=app1&id=web", "").await;
+        assert_eq!(answer.status, status, "{answer:?}");
+    }
+}
 
-        let all = member.get("/v1/catalog/service/web").await.body;
-        assert_eq!(column(&all, "/ServiceID"), ["added", "again", "changed"]);
-        let passing = member.get("/v1/health/service/web?passing").await.body;
-        assert_eq!(column(&passing, "/Service/Address"), ["127.0.0.3"; 2]);
-        assert_eq!(agent.get("/v1/agent/service/removed").await.status, 404);
-
-        member.registry.deregister_node("app1").await.unwrap();
-        member.watch("/v1/catalog/service/web", |found| column(found, "/ServiceID").len() == 3).await;
+#[sim_test::test]
+async fn agents_of_the_last_release_are_told_to_follow_consul() {
+    let (_cluster, member) = start().await;
+    let names = &member.get("/althing/v1/registry/rows").await.body["names"];
+    assert_eq!(names["datacenter"], "dc1");
+    for flag in ["is_strict", "lists_files", "claims_names"] {
+        assert_eq!(names[flag], true, "{flag}");
     }
 }
 

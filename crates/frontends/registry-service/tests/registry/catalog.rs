@@ -73,7 +73,7 @@ async fn a_bad_registration_names_its_field_and_leaves_the_old_one() {
         (r#""Check": {"TTL": "1s", "CheckID": "serfHealth"}"#, 400, "reserved"),
         (&http(r#""Header": {"X": ["a\r\nY: b"]}"#), 400, "Check.Header"),
         (&http(r#""Method": "GET /x""#), 400, "Check.Method"),
-        (r#""Check": {"Args": ["true"], "Interval": "1s"}"#, 501, "Scripts are disabled"),
+        (r#""Check": {"Args": ["true"], "Interval": "1s"}"#, 500, "Scripts are disabled"),
         (r#""Connect": {"SidecarService": {}}"#, 501, "Connect"),
     ] {
         let answer =
@@ -86,8 +86,7 @@ async fn a_bad_registration_names_its_field_and_leaves_the_old_one() {
 
 #[sim_test::test]
 async fn requests_outside_the_api_get_consuls_status_codes() {
-    let (cluster, api) = start().await;
-    let strict = crate::fixture::Api::of_strict_member(&cluster);
+    let (_cluster, api) = start().await;
     for (method, path, status) in [
         ("GET", "/v1/acl/tokens", 501),
         ("GET", "/v1/health/connect/web", 501),
@@ -114,11 +113,7 @@ async fn requests_outside_the_api_get_consuls_status_codes() {
         ),
         ("/v1/agent/service/register", "{}", 400, "Missing service name"),
     ] {
-        assert_eq!(
-            api.send("PUT", path, body.to_owned()).await.status,
-            if status == 500 { 400 } else { status }
-        );
-        let answer = strict.send("PUT", path, body.to_owned()).await;
+        let answer = api.send("PUT", path, body.to_owned()).await;
         assert!(answer.status == status && answer.body.as_str().unwrap().starts_with(words), "{answer:?}");
     }
 }

@@ -184,10 +184,9 @@ async fn a_deletion_moves_only_the_indexes_of_its_own_key_and_prefixes() {
 }
 
 #[sim_test::test]
-async fn strict_consul_cleans_a_path_unless_its_folder_exists_as_written() {
-    let (cluster, by_default) = start().await;
-    by_default.put("/v1/kv/old//a", json!(1)).await;
-    let api = crate::fixture::Api::of_strict_member(&cluster);
+async fn a_path_is_cleaned_unless_its_folder_exists_as_written() {
+    let (_cluster, api) = start().await;
+    api.put("/v1/txn", json!([{ "KV": { "Verb": "set", "Key": "old//a", "Value": "MQ==" } }])).await;
     for path in ["/v1/kv//new/./x/../a", "/v1/kv/old//b"] {
         api.put(path, json!(1)).await;
     }

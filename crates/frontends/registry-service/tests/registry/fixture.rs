@@ -50,10 +50,6 @@ impl Api {
         Api::of_member_named(cluster, Names::default())
     }
 
-    pub fn of_strict_member(cluster: &TestCluster) -> Api {
-        Api::of_member_named(cluster, Names { is_strict: true, ..Names::default() })
-    }
-
     pub fn of_member_named(cluster: &TestCluster, names: Names) -> Api {
         let registry = Registry::for_member(cluster.host.clone(), names);
         let table = cluster.host.route_table(registry.routes()).expect("no routes clash");

@@ -1,10 +1,10 @@
-//! Strict mode: names without case, and renames by a node's id.
+//! Names without case, and renames by a node's id.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use crate::fixture::{Api, column, start};
+use crate::fixture::{Api, column, start, store_row};
 
 const ID: &str = "aaaaaaaa-0000-0000-0000-000000000000";
 const REGISTER: &str = "/v1/catalog/register";
@@ -12,8 +12,7 @@ const DEREGISTER: &str = "/v1/catalog/deregister";
 
 #[sim_test::test]
 async fn any_spelling_names_the_same_node_instance_and_check() {
-    let (cluster, _) = start().await;
-    let api = Api::of_strict_member(&cluster);
+    let (_cluster, api) = start().await;
     for (name, status) in [("DB1", "critical"), ("db1", "passing")] {
         let mut body = node(name, "");
         body["Check"] = json!({ "CheckID": name, "ServiceID": "Db1", "Status": status });
@@ -30,22 +29,23 @@ async fn any_spelling_names_the_same_node_instance_and_check() {
 
 #[sim_test::test]
 async fn stored_rows_that_share_a_name_and_an_id_stay_apart() {
-    let (cluster, by_default) = start().await;
-    let strict = Api::of_strict_member(&cluster);
-    for api in [&by_default, &strict] {
-        for name in ["DB1", "db1"] {
-            api.put(REGISTER, node(name, ID)).await;
-        }
-        assert_eq!(nodes(&strict).await, ["DB1", "db1"]);
+    let (cluster, api) = start().await;
+    for name in ["DB1", "db1"] {
+        let row = json!({ "node": { "name": name, "id": ID, "address": "127.0.0.2", "kind": "external" } });
+        store_row(&cluster, &format!("registry/catalog/v1/node/{name}"), row).await;
     }
-    strict.put(DEREGISTER, json!({ "Node": "DB1" })).await;
-    assert_eq!(nodes(&strict).await, ["db1"]);
+    api.watch("/v1/catalog/node/db1", |found| found["Node"]["Node"] == "db1").await;
+    for name in ["DB1", "db1"] {
+        api.put(REGISTER, node(name, ID)).await;
+    }
+    assert_eq!(nodes(&api).await, ["DB1", "db1"]);
+    api.put(DEREGISTER, json!({ "Node": "DB1" })).await;
+    assert_eq!(nodes(&api).await, ["db1"]);
 }
 
 #[sim_test::test]
 async fn concurrent_registrations_of_one_name_or_id_leave_one_node() {
-    let (cluster, _) = start().await;
-    let api = Api::of_strict_member(&cluster);
+    let (_cluster, api) = start().await;
     assert!(nodes(&api).await.is_empty());
     let bodies = [node("DB1", ""), node("db1", ""), node("old", ID), node("new", ID)];
     futures_util::future::join_all(bodies.map(|body| api.put(REGISTER, body))).await;
@@ -54,8 +54,7 @@ async fn concurrent_registrations_of_one_name_or_id_leave_one_node() {
 
 #[sim_test::test]
 async fn another_spelling_or_a_rename_needs_the_right_to_the_stored_name() {
-    let (cluster, _) = start().await;
-    let api = Api::of_strict_member(&cluster);
+    let (cluster, api) = start().await;
     api.put(REGISTER, node("DB1", ID)).await;
     cluster.enable_authentication("alice", "registry/nodes/db").await;
     let alice = Api { authorization: Some(format!("Basic {}", STANDARD.encode("alice:alice"))), ..api };

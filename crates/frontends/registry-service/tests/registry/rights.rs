@@ -69,7 +69,7 @@ async fn a_caller_is_refused_before_its_path_is_judged_and_may_log_in_by_query()
         ("POST", "/v1/kv/a?", 403, 405),
         ("GET", "/v1/kv/%ff?", 400, 400),
         ("GET", "/v1/catalog/services/?", 403, 200),
-        ("GET", "/v1/catalog/services?dc=other&", 403, 400),
+        ("GET", "/v1/catalog/services?dc=other&", 403, 500),
         ("GET", "/v1/health/service/?", 403, 400),
         ("GET", "/v1/agent/service/register?", 403, 405),
         ("GET", "/v1/agent/service/deregister/a?", 403, 405),

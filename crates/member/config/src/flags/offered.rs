@@ -364,12 +364,6 @@ const AGENTS: &[Flag] = &[
         "Althing only: the domain that the registry serves by DNS; the same on all members",
     ),
     flag(
-        "strict-consul",
-        "false",
-        "Althing only: use Consul's error statuses and KV paths, and let agents undo catalog edits; the same on all members",
-    )
-    .switch(),
-    flag(
         "consul-node-name",
         "",
         "Althing only: the name of the node that --listen consul.node= gives this member; by default node_name in its files, or the host name",

@@ -1,4 +1,4 @@
-//! etcd's flags that are ignored or refused, each with its reason.
+//! The flags, mostly etcd's, that are ignored or refused, each with its reason.
 //!
 //! A flag is refused only if ignoring it would put data in the wrong place, start the wrong cluster or fill a disk.
 
@@ -51,6 +51,7 @@ pub const FLAGS: &[Flag] = &[
     ignored_unless("pre-vote", "true", "the pre-vote phase is always on").switch(),
     ignored_unless("strict-reconfig-check", "true", "a change that would lose the quorum is always refused")
         .switch(),
+    ignored_unless("strict-consul", "true", "Consul's API always follows Consul").switch(),
     ignored_unless("unsafe-no-fsync", "false", "writes are always synced").switch(),
     ignored_unless("socket-reuse-address", "true", "SO_REUSEADDR is always set").switch(),
     ignored_unless("enable-distributed-tracing", "false", NO_TRACING).switch(),

@@ -1,6 +1,6 @@
 //! `--listen consul.node=HOST:PORT`: this member is a node of the registry too, as an agent is.
 //!
-//! The node starts in the background, so a full disk, a damaged file or an old cluster version does not stop the member.
+//! The node starts in the background, so a full disk or a damaged file does not stop the member.
 
 mod http_port;
 
@@ -14,7 +14,6 @@ use member::{Context, Setup};
 use registry_agent::Machine;
 use registry_service::{DataDir, Registry};
 use report::failure::Failure;
-use service_kit::{Feature, Host};
 use serving::health::{Condition, Report};
 use serving::prometheus::{Collector, Text};
 use tokio::sync::watch;
@@ -44,7 +43,6 @@ struct Obstacle {
 struct Starter {
     machine: Machine,
     config: Arc<Config>,
-    host: Host,
     joined: Joined,
     member: Arc<Registry>,
 }
@@ -70,8 +68,7 @@ pub fn start(
         setup.tasks.spawn(context.acceptor.clone().run(listener, port));
     }
     setup.collectors.push(Arc::new(Health(stages)));
-    let starter =
-        Starter { machine, config: context.config.clone(), host: context.host.clone(), joined, member };
+    let starter = Starter { machine, config: context.config.clone(), joined, member };
     context.host.spawn(starter.run(stage));
     Ok(())
 }
@@ -120,12 +117,6 @@ impl Starter {
     }
 
     async fn try_start(&self) -> Result<Arc<Registry>, Obstacle> {
-        if !self.host.has(Feature::ConsulNodes) {
-            return Err(Obstacle {
-                cause: "it needs cluster version 6".to_owned(),
-                advice: "upgrade every member, and run `althing upgrade finalize`",
-            });
-        }
         let config = self.config.clone();
         let open = move || DataDir::open_with(&directory(&config), config.encryption.clone());
         let opened =

@@ -1,4 +1,4 @@
-//! `--datacenter`, `--dns-domain` and `--strict-consul`.
+//! `--datacenter` and `--dns-domain`.
 
 use config::settings::Settings;
 use registry_service::Names;
@@ -24,7 +24,7 @@ pub fn from_settings(settings: &Settings) -> Result<Names, Failure> {
             "example.internal",
         ));
     }
-    Ok(Names { datacenter, domain, is_strict: settings.is_on("strict-consul")?, ..Names::default() })
+    Ok(Names { datacenter, domain, ..Names::default() })
 }
 
 fn is_label(text: &str) -> bool {

@@ -65,7 +65,6 @@ pub(crate) async fn examine(
     let guard = guard(consul, &agent, options);
     guard.plan_client_port(assessment);
     servers::plan(guard, assessment);
-    assessment.member_flags.push("--strict-consul".to_owned());
     if let Some(duration) = options.watch {
         traffic::watch(consul, duration, assessment).await;
     } else {

@@ -27,48 +27,44 @@ pub(super) enum Test {
 }
 
 impl Expression {
-    /// Unless it `is_strict`, only the first part of each selector must be known.
-    pub fn check(&self, record: Type, is_strict: bool) -> Result<(), String> {
+    /// Each selector must name a field, and each test must suit its type.
+    pub fn check(&self, record: Type) -> Result<(), String> {
         match self {
             Expression::Any(parts) | Expression::All(parts) => {
-                parts.iter().try_for_each(|part| part.check(record, is_strict))
+                parts.iter().try_for_each(|part| part.check(record))
             }
-            Expression::Not(inner) => inner.check(record, is_strict),
+            Expression::Not(inner) => inner.check(record),
             Expression::Match(Match { selector, test, .. }) => {
-                let checked = if is_strict { &selector[..] } else { &selector[..1] };
-                let name = checked.join(".");
-                match checked.iter().try_fold(record, |above, field| above.field(field)) {
+                let name = selector.join(".");
+                match selector.iter().try_fold(record, |above, field| above.field(field)) {
                     None => Err(format!("these records have no field {name:?}")),
-                    Some(found) if is_strict => {
-                        test.check(found).map_err(|reason| format!("{name} {reason}"))
-                    }
-                    Some(_) => Ok(()),
+                    Some(found) => test.check(found).map_err(|reason| format!("{name} {reason}")),
                 }
             }
         }
     }
 
-    pub fn holds(&self, value: &Value, record: Type, is_strict: bool) -> bool {
-        let holds = |part: &Expression| part.holds(value, record, is_strict);
+    pub fn holds(&self, value: &Value, record: Type) -> bool {
+        let holds = |part: &Expression| part.holds(value, record);
         match self {
             Expression::Any(parts) => parts.iter().any(holds),
             Expression::All(parts) => parts.iter().all(holds),
             Expression::Not(inner) => !holds(inner),
-            Expression::Match(one) => one.holds(value, Some(record), &one.selector, is_strict),
+            Expression::Match(one) => one.holds(value, Some(record), &one.selector),
         }
     }
 }
 
 impl Match {
-    /// `known` is the type of `value`, or `None` below an unknown field or a missing key.
-    fn holds(&self, value: &Value, known: Option<Type>, selector: &[String], is_strict: bool) -> bool {
+    /// `known` is the type of `value`, or `None` below a missing key.
+    fn holds(&self, value: &Value, known: Option<Type>, selector: &[String]) -> bool {
         let Some((field, rest)) = selector.split_first() else {
             let passes = match (value, known) {
                 (Value::Null, Some(Type::Text)) => self.test.holds(&Value::from("")),
                 (Value::Null, Some(Type::Number)) => self.test.holds(&Value::from(0)),
                 (Value::Null, Some(Type::Flag)) => self.test.holds(&Value::from(false)),
                 // In Consul, a missing key does not equal the empty text.
-                (Value::Null, None) if is_strict => matches!(self.test, Test::IsEmpty),
+                (Value::Null, None) => matches!(self.test, Test::IsEmpty),
                 _ => self.test.holds(value),
             };
             return passes != self.is_negated;
@@ -76,10 +72,10 @@ impl Match {
         match known {
             Some(Type::List(element)) => {
                 let mut items = value.as_array().into_iter().flatten();
-                items.any(|item| self.holds(item, Some(*element), selector, is_strict))
+                items.any(|item| self.holds(item, Some(*element), selector))
             }
-            Some(Type::Map(_)) if value[field].is_null() => self.holds(&Value::Null, None, rest, is_strict),
-            _ => self.holds(&value[field], known.and_then(|above| above.field(field)), rest, is_strict),
+            Some(Type::Map(_)) if value[field].is_null() => self.holds(&Value::Null, None, rest),
+            _ => self.holds(&value[field], known.and_then(|above| above.field(field)), rest),
         }
     }
 }
@@ -104,7 +100,6 @@ impl Test {
             (Test::Equals(wanted), Value::String(text)) => text == wanted,
             (Test::Equals(wanted), Value::Number(number)) => number.as_i64() == integer(wanted),
             (Test::Equals(wanted), Value::Bool(set)) => Some(*set) == boolean(wanted),
-            (Test::Equals(wanted), Value::Null) => wanted.is_empty(),
             (Test::Contains(wanted), Value::String(text)) => text.contains(wanted),
             (Test::Contains(wanted), Value::Array(items)) => items.iter().any(|item| item == wanted),
             (Test::Contains(wanted), Value::Object(fields)) => fields.contains_key(wanted),
