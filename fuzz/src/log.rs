@@ -61,7 +61,7 @@ pub fn log_mutations(data: &[u8]) {
         for _ in 0..=input.below(3) {
             let op = operation(&mut input, (log.first(), log.last()), version);
             match &op {
-                LogOp::Put(slot, record) => drop(written.entry(*slot).or_default().insert(record.clone())),
+                LogOp::Put(slot, record) => drop(written.entry(*slot).or_default().insert(record.joined())),
                 LogOp::SetMeta(meta) => drop(metas.insert(meta.clone())),
                 _ => {}
             }
@@ -107,7 +107,7 @@ fn open_and_use(disk: &SimDisk) -> Option<Recovery> {
     assert_eq!(facts(&again), facts(&found), "{:#?} then {:#?}", found.report, again.report);
     let next = Slot(log.last().0.checked_add(1)?);
     let record = Bytes::from_static(b"written after recovery");
-    log.append(&[LogOp::Put(next, record.clone())]).ok()?;
+    log.append(&[LogOp::Put(next, record.clone().into())]).ok()?;
     log.sync().expect("the disk works");
     drop(log);
     let (log, again) = open(disk).expect("what took a write opens again");
@@ -150,8 +150,8 @@ fn operation(input: &mut Input<'_>, (first, last): (Slot, Slot), version: u8) ->
         1 => LogOp::TruncateFrom(slot),
         2 => LogOp::CompactTo(slot.min(last)),
         3 => LogOp::ResetTo { at: last.plus(input.byte().into()) },
-        4 => LogOp::Put(slot, record(slot, version, input)),
-        _ => LogOp::Put(last.next(), record(last.next(), version, input)),
+        4 => LogOp::Put(slot, record(slot, version, input).into()),
+        _ => LogOp::Put(last.next(), record(last.next(), version, input).into()),
     }
 }
 

@@ -14,8 +14,10 @@ mod neighbours;
 mod nginx;
 pub mod page;
 mod ratio;
+mod replica_disks;
 mod results;
 mod run;
+mod slow_syncs;
 mod transactions;
 mod valkey;
 mod zookeeper;
@@ -69,6 +71,10 @@ enum Part {
     Valkey,
     /// Throughput of three members
     Replicated,
+    /// Throughput of three members whose syncs take 1 ms longer
+    SlowSyncs,
+    /// Throughput of three members beside a Valkey that waits for a replica's disk
+    ReplicaDisks,
     /// The latency of writes that arrive at random
     Arrivals,
     /// Throughput of 15 shards beside that of one
@@ -161,6 +167,8 @@ impl Part {
         match self {
             Part::Valkey => valkey::measure_one_member(run),
             Part::Replicated => valkey::measure_three_members(run),
+            Part::SlowSyncs => valkey::measure_slow_syncs(run),
+            Part::ReplicaDisks => replica_disks::measure(run),
             Part::Arrivals => arrivals::measure(run),
             Part::Shards => valkey::measure_shards(run),
             Part::Memcached => memcached::measure(run),

@@ -14,6 +14,7 @@ use e2e::redis::{bullmq, members};
 
 use super::ratio::{Ratio, quotients};
 use super::run::{client, without_disk};
+use super::slow_syncs::SlowSyncs;
 use super::{Kind, Run};
 use crate::turns::Extent;
 
@@ -35,6 +36,7 @@ const ONE_MEMBER: [Load; 4] = [
 const WITHOUT_DISK: Load = ("`SET`, pipeline of 16, no disk", SET, 50, 16);
 const AT_LEADER: [Load; 2] =
     [("`SET`, leader of 3 members", SET, 48, 1), ("`GET`, leader of 3 members", GET, 48, 1)];
+const SLOW_SYNCS: Load = ("`SET`, leader of 3 members, syncs 1 ms slower", SET, 48, 1);
 const AT_ALL: [Load; 2] = [("`SET`, all 3 members", SET, 48, 1), ("`GET`, all 3 members", GET, 48, 1)];
 
 /// As many as fit beside `default` in a member of the releases that have 16 groups.
@@ -92,6 +94,28 @@ pub fn measure_three_members(run: &mut Run) -> anyhow::Result<()> {
     for load in AT_ALL {
         compare(run, load, vec![valkey.port; 3], ours.iter().map(|it| Target::Ports(it.ports("redis"))));
     }
+    Ok(())
+}
+
+/// A write that waits for two commits, or a round that is too small, costs little on a fast disk. Here it shows.
+pub fn measure_slow_syncs(run: &mut Run) -> anyhow::Result<()> {
+    let extent = run.extent.clone();
+    let slow = SlowSyncs::compile()?;
+    let server = slow.wrap(&program("valkey-server")?)?;
+    let start = || Redis::start_program(&server, &DURABLE);
+    let valkey = start()?;
+    let _replicas = [follow(start()?, &valkey)?, follow(start()?, &valkey)?];
+    fill(valkey.port, &extent)?;
+    let ours = run.start(|build| {
+        let mut cluster = Cluster::plan(build, 3)?.with_ports(&["redis"])?;
+        cluster.nodes.iter_mut().for_each(|node| node.launcher = slow.launcher());
+        let cluster = cluster.started()?;
+        members::wait_until_serving(&cluster.ports("redis"))?;
+        fill(cluster.port("redis", 0), &extent)?;
+        pause_balancing(&cluster)?;
+        Ok(cluster)
+    })?;
+    compare(run, SLOW_SYNCS, vec![valkey.port], ours.iter().map(|it| Target::Leader(it, "redis")));
     Ok(())
 }
 
@@ -168,8 +192,11 @@ pub fn pause_balancing(cluster: &Cluster) -> anyhow::Result<()> {
 
 /// An asynchronous replica that syncs its own log too, once it has caught up.
 pub fn replica_of(primary: &Redis) -> anyhow::Result<Redis> {
+    follow(start(&DURABLE)?, primary)
+}
+
+fn follow(replica: Redis, primary: &Redis) -> anyhow::Result<Redis> {
     Connection::open(primary.port)?.call("config set repl-diskless-sync-delay 0")?;
-    let replica = start(&DURABLE)?;
     Connection::open(replica.port)?.call(&format!("replicaof 127.0.0.1 {}", primary.port))?;
     eventually(|| {
         let link = Connection::open(replica.port)?.info("master_link_status")?;

@@ -146,7 +146,7 @@ impl Subject {
             for op in &ops {
                 content.apply(op);
                 if let LogOp::Put(slot, record) = op {
-                    ever.entry(slot.0).or_insert_with(Vec::new).push(record.clone());
+                    ever.entry(slot.0).or_insert_with(Vec::new).push(record.joined());
                 }
             }
             log.append(&ops).and_then(|()| log.sync()).expect("a healthy disk writes");
@@ -169,7 +169,7 @@ impl Content {
         match op {
             LogOp::SetMeta(meta) => self.meta = Some(meta.clone()),
             LogOp::Put(slot, record) => {
-                self.records.insert(slot.0, record.clone());
+                self.records.insert(slot.0, record.joined());
                 self.last = self.last.max(slot.0);
             }
             LogOp::TruncateFrom(slot) => self.last = self.last.min(slot.0.max(self.first) - 1),
@@ -225,7 +225,7 @@ fn ops(rng: &mut Rng, content: &Content) -> Vec<LogOp> {
             }
             kind => {
                 last += 1;
-                ops.push(LogOp::Put(Slot(last), record(rng, if kind == 3 { 4000 } else { 500 })));
+                ops.push(LogOp::Put(Slot(last), record(rng, if kind == 3 { 4000 } else { 500 }).into()));
             }
         }
     }

@@ -12,6 +12,9 @@ use std::fmt;
 
 pub use sim::{Act, Armed, DiskFault, Effect, Plan, SimDisk, SimFile, UnknownFault};
 
+/// A real disk copies the bytes of a write once more, unless their address is a multiple of this.
+pub const DIRECT_ALIGNMENT: usize = 4096;
+
 /// One directory of files with flat names.
 pub trait Disk: Send + 'static {
     /// An open file.

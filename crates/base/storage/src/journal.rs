@@ -111,7 +111,7 @@ impl<D: Disk> Journal<D> {
         let last =
             LastRound { slot: self.next(), streams: entries.iter().map(|entry| entry.stream).collect() };
         let round = Round { previous_streams: self.last.streams.clone(), entries };
-        let mut ops = vec![LogOp::SetMeta(last.to_bytes()), LogOp::Put(last.slot, round.to_bytes())];
+        let mut ops = vec![LogOp::SetMeta(last.to_bytes()), LogOp::Put(last.slot, round.to_bytes().into())];
         ops.extend(keep_from.map(|slot| LogOp::CompactTo(slot.min(last.slot).prev())));
         self.log.append(&ops)?;
         self.log.sync()?;

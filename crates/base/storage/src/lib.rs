@@ -16,7 +16,8 @@ mod journal;
 mod log;
 
 pub use disk::{
-    Act, Armed, Disk, DiskError, DiskFault, DiskFile, Effect, Plan, SimDisk, SimFile, UnknownFault,
+    Act, Armed, DIRECT_ALIGNMENT, Disk, DiskError, DiskFault, DiskFile, Effect, Plan, SimDisk, SimFile,
+    UnknownFault,
 };
 pub use engine::{
     AnyEngine, AnyView, Engine, EngineError, KEY_LEN_MAX, MemEngine, MemView, RowOrTombstone,

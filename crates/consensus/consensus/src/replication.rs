@@ -437,25 +437,13 @@ pub struct Status {
     pub membership: Arc<Membership>,
 }
 
-impl Wire for Entry {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.push(match self.kind {
-            EntryKind::Noop => 0,
-            EntryKind::Commands => 1,
-            EntryKind::Membership => 2,
-        });
-        self.payload.encode(out);
-    }
-    fn decode(input: &mut Reader) -> Result<Self, WireError> {
-        let kind = match u8::decode(input)? {
-            0 => EntryKind::Noop,
-            1 => EntryKind::Commands,
-            2 => EntryKind::Membership,
-            tag => return Err(WireError::Tag { what: "entry kind", tag }),
-        };
-        Ok(Entry { kind, payload: Bytes::decode(input)? })
-    }
-}
+types::wire_enum!(EntryKind as "entry kind" {
+    0 => Noop,
+    1 => Commands,
+    2 => Membership,
+});
+
+types::wire_fields! { Entry { kind, payload } }
 
 impl Wire for TransferId {
     fn encode(&self, out: &mut Vec<u8>) {

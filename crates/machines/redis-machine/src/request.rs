@@ -159,42 +159,85 @@ impl Batch {
 }
 
 /// A sequence of commands in one buffer: for each, the number of arguments, then each argument's length and bytes.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Commands(Vec<u8>);
+#[derive(Clone, Debug)]
+pub struct Commands(Buffer);
+
+#[derive(Clone, Debug)]
+enum Buffer {
+    Own(Vec<u8>),
+    /// A part of the entry or message that they were decoded from, which they keep in memory. It is copied at the first change.
+    Shared(Bytes),
+}
+
+impl Default for Commands {
+    #[inline]
+    fn default() -> Commands {
+        Commands(Buffer::Own(Vec::new()))
+    }
+}
+
+impl PartialEq for Commands {
+    fn eq(&self, other: &Commands) -> bool {
+        self.encoded() == other.encoded()
+    }
+}
+
+impl Eq for Commands {}
 
 impl Commands {
     /// Appends a command: its name and its arguments.
     pub fn push(&mut self, args: &[&[u8]]) {
-        self.0.extend_from_slice(&(args.len() as u32).to_le_bytes());
+        let out = self.own();
+        // All at once, or an option that follows a large value would move that value.
+        out.reserve(Commands::size_of(args));
+        out.extend_from_slice(&(args.len() as u32).to_le_bytes());
         for arg in args {
-            self.0.extend_from_slice(&(arg.len() as u32).to_le_bytes());
-            self.0.extend_from_slice(arg);
+            out.extend_from_slice(&(arg.len() as u32).to_le_bytes());
+            out.extend_from_slice(arg);
         }
     }
 
+    /// What [`push`](Commands::push) adds to the size.
+    #[inline]
+    pub fn size_of(args: &[&[u8]]) -> usize {
+        size_of::<u32>() + args.iter().map(|arg| size_of::<u32>() + arg.len()).sum::<usize>()
+    }
+
+    /// Appends `MULTI`, the `queued` commands and `EXEC`.
+    pub fn push_transaction(&mut self, queued: &Commands) {
+        let (multi, exec): (&[&[u8]], &[&[u8]]) = (&[b"multi"], &[b"exec"]);
+        self.own().reserve(Commands::size_of(multi) + queued.size() + Commands::size_of(exec));
+        self.push(multi);
+        self.extend(queued);
+        self.push(exec);
+    }
+
     pub(crate) fn from_encoded(encoded: Vec<u8>) -> Commands {
-        Commands(encoded)
+        Commands(Buffer::Own(encoded))
     }
 
     /// Appends all commands of `other`.
     pub fn extend(&mut self, other: &Commands) {
-        self.0.extend_from_slice(&other.0);
+        self.own().extend_from_slice(other.encoded());
     }
 
     /// Removes the commands that were appended since it had this [`size`](Commands::size).
     pub(crate) fn truncate(&mut self, size: usize) {
-        self.0.truncate(size);
+        self.own().truncate(size);
     }
 
     /// Removes all commands.
     pub fn clear(&mut self) {
-        self.0.clear();
+        match &mut self.0 {
+            Buffer::Own(bytes) => bytes.clear(),
+            Buffer::Shared(_) => *self = Commands::default(),
+        }
     }
 
     /// The encoded size.
     #[inline]
     pub fn size(&self) -> usize {
-        self.0.len()
+        self.encoded().len()
     }
 
     /// How many replies to make room for, without counting the commands.
@@ -206,7 +249,26 @@ impl Commands {
     /// A cursor at the first command.
     #[inline]
     pub fn cursor(&self) -> Cursor<'_> {
-        Cursor(&self.0)
+        Cursor(self.encoded())
+    }
+
+    #[inline]
+    fn encoded(&self) -> &[u8] {
+        match &self.0 {
+            Buffer::Own(bytes) => bytes,
+            Buffer::Shared(bytes) => bytes,
+        }
+    }
+
+    #[inline]
+    fn own(&mut self) -> &mut Vec<u8> {
+        if let Buffer::Shared(bytes) = &self.0 {
+            self.0 = Buffer::Own(bytes.to_vec());
+        }
+        match &mut self.0 {
+            Buffer::Own(bytes) => bytes,
+            Buffer::Shared(_) => unreachable!("they were just copied"),
+        }
     }
 }
 
@@ -311,7 +373,7 @@ impl<'a> Cursor<'a> {
 
     /// A copy of the commands that are left.
     pub fn to_commands(self) -> Commands {
-        Commands(self.0.to_vec())
+        Commands::from_encoded(self.0.to_vec())
     }
 
     #[inline]
@@ -439,12 +501,12 @@ types::wire_fields! {
 
 impl Wire for Commands {
     fn encode(&self, out: &mut Vec<u8>) {
-        (self.0.len() as u32).encode(out);
-        out.extend_from_slice(&self.0);
+        (self.size() as u32).encode(out);
+        out.extend_from_slice(self.encoded());
     }
 
     fn decode(input: &mut Reader) -> Result<Self, WireError> {
-        Ok(Commands(Bytes::decode(input)?.to_vec()))
+        Ok(Commands(Buffer::Shared(Bytes::decode(input)?)))
     }
 }
 
@@ -465,3 +527,22 @@ types::wire_enum!(Request as "Redis request" {
     13 => Part(part),
     14 => Assembled(assembled),
 });
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn decoded_commands_refer_to_their_encoding_until_they_are_changed() {
+        let mut commands = Commands::default();
+        commands.push(&[b"set", b"key", b"value"]);
+        let encoded = commands.to_bytes();
+        let mut decoded = Commands::from_bytes(encoded.clone()).unwrap();
+        assert_eq!(decoded.encoded().as_ptr(), encoded[size_of::<u32>()..].as_ptr());
+        assert_eq!(decoded, commands);
+
+        decoded.push(&[b"ping"]);
+        commands.push(&[b"ping"]);
+        assert_eq!(decoded, commands);
+    }
+}

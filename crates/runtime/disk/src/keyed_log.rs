@@ -200,7 +200,9 @@ impl<D: Disk> KeyedLog<D> {
         let Some(cipher) = &self.cipher else { return self.log.append(ops) };
         let seal = |op: &LogOp| match op {
             LogOp::SetMeta(meta) => LogOp::SetMeta(cipher.seal(META_PLACE, meta).into()),
-            LogOp::Put(slot, record) => LogOp::Put(*slot, cipher.seal(&slot.0.to_le_bytes(), record).into()),
+            LogOp::Put(slot, record) => {
+                LogOp::Put(*slot, cipher.seal(&slot.0.to_le_bytes(), &record.joined()).into())
+            }
             LogOp::TruncateFrom(_) | LogOp::CompactTo(_) | LogOp::ResetTo { .. } => op.clone(),
         };
         self.log.append(&ops.iter().map(seal).collect::<Vec<_>>())
@@ -254,7 +256,7 @@ impl<D: Disk> KeyedLog<D> {
         let mut unsynced_bytes = 0;
         for (slot, record) in (from.first.0..).zip(from.records.iter().cloned().map_while(SlotState::ok)) {
             unsynced_bytes += record.len();
-            self.append(&[LogOp::Put(Slot(slot), record)])?;
+            self.append(&[LogOp::Put(Slot(slot), record.into())])?;
             if unsynced_bytes >= COPY_BATCH_BYTES {
                 self.sync()?;
                 unsynced_bytes = 0;

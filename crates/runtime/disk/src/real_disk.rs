@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustix::fs::FlockOperation;
-use storage::{Disk, DiskError, DiskFile};
+use storage::{DIRECT_ALIGNMENT, Disk, DiskError, DiskFile};
 
 use crate::full::retrying;
 use crate::hard_links::unshare;
@@ -25,9 +25,8 @@ pub(crate) const LOCK_NAME: &str = "lock";
 const ZEROS_BYTES: usize = 64 << 10;
 static ZEROS: [u8; ZEROS_BYTES] = [0; ZEROS_BYTES];
 
-/// What the device wants the places of direct writes to be multiples of, in the file and in memory. If it wants more, it says so.
+/// What the device wants the places of direct writes to be multiples of. If it wants more, it says so.
 const SECTOR_BYTES: usize = 512;
-const ALIGNED_BYTES: usize = 4096;
 
 /// Bytes of a direct write at most.
 const DIRECT_BYTES_MAX: usize = 1 << 20;
@@ -259,10 +258,14 @@ impl Direct {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         ALIGNED.with_borrow_mut(|buffer| {
             for (piece, at) in bytes.chunks(DIRECT_BYTES_MAX).zip((offset..).step_by(DIRECT_BYTES_MAX)) {
-                if buffer.len() < piece.len() + ALIGNED_BYTES {
-                    *buffer = vec![0; piece.len().next_power_of_two() + ALIGNED_BYTES];
+                if piece.as_ptr().addr().is_multiple_of(DIRECT_ALIGNMENT) {
+                    self.file.write_all_at(piece, at)?;
+                    continue;
                 }
-                let start = buffer.as_ptr().align_offset(ALIGNED_BYTES);
+                if buffer.len() < piece.len() + DIRECT_ALIGNMENT {
+                    *buffer = vec![0; piece.len().next_power_of_two() + DIRECT_ALIGNMENT];
+                }
+                let start = buffer.as_ptr().align_offset(DIRECT_ALIGNMENT);
                 let aligned = &mut buffer[start..start + piece.len()];
                 aligned.copy_from_slice(piece);
                 self.file.write_all_at(aligned, at)?;

@@ -153,7 +153,7 @@ impl Replica {
     }
 
     fn append(&mut self, len: usize) {
-        self.log.append(&[LogOp::Put(self.log.last().next(), Bytes::from(vec![7; len]))]).unwrap();
+        self.log.append(&[LogOp::Put(self.log.last().next(), Bytes::from(vec![7; len]).into())]).unwrap();
     }
 
     /// Makes one record durable, as if other groups were busy. Returns whether the journal did.

@@ -34,7 +34,7 @@ use tokio::sync::oneshot;
 use trace_spans::Tick;
 use transport::Outbox;
 use types::with_sources;
-use types::{Slot, Wire, assert_invariant};
+use types::{RopeWriter, Slot, Wire, assert_invariant};
 
 use self::traced_syncs::TracedSyncs;
 use crate::backlog::Backlog;
@@ -79,7 +79,7 @@ pub(crate) struct DiskThread<P: Driven, D: Disk> {
 /// The next batch reuses the room of this many operations.
 const KEPT_OPS_MAX: usize = 16;
 
-/// Room for what a record holds besides its payload, so that encoding it copies the payload once.
+/// Room for what a record holds besides its payload, so that its buffer never grows.
 const RECORD_HEADER_BYTES: usize = 32;
 
 /// The inputs of one batch, merged.
@@ -391,9 +391,9 @@ fn log_op<P: Driven>(op: StoreOp<P>) -> LogOp {
         StoreOp::SetMeta(meta) => LogOp::SetMeta(meta.to_bytes()),
         StoreOp::Put(slot, record) => {
             let payload_bytes = P::entry(&record).map_or(0, |entry| entry.payload.len());
-            let mut bytes = Vec::with_capacity(RECORD_HEADER_BYTES + payload_bytes);
-            record.encode(&mut bytes);
-            LogOp::Put(slot, bytes.into())
+            let mut out = RopeWriter::new(RECORD_HEADER_BYTES, payload_bytes);
+            record.encode_shared(&mut out);
+            LogOp::Put(slot, out.finish())
         }
         StoreOp::TruncateFrom(slot) => LogOp::TruncateFrom(slot),
         StoreOp::CompactTo(slot) => LogOp::CompactTo(slot),
@@ -403,7 +403,8 @@ fn log_op<P: Driven>(op: StoreOp<P>) -> LogOp {
 
 fn op_bytes(op: &LogOp) -> u64 {
     match op {
-        LogOp::SetMeta(bytes) | LogOp::Put(_, bytes) => Bytes::len(bytes) as u64,
+        LogOp::SetMeta(meta) => meta.len() as u64,
+        LogOp::Put(_, record) => record.len() as u64,
         _ => 0,
     }
 }

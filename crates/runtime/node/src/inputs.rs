@@ -18,7 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus::{AdminRequest, CommittedEntry, Consensus, Dest, Event, Lane, Request, StoreOp, WriteSeq};
 use tokio::sync::oneshot;
-use types::{Epoch, NodeId, SessionId, Slot};
+use types::{Epoch, NodeId, Rope, SessionId, Slot};
 
 use crate::driven::Driven;
 use crate::inline_apply::Lookups;
@@ -177,7 +177,7 @@ pub(crate) enum DiskInput<P: Consensus> {
 pub(crate) struct HeldFrame {
     pub(crate) to: Dest,
     pub(crate) lane: Lane,
-    pub(crate) bytes: Bytes,
+    pub(crate) bytes: Rope,
 }
 
 /// An input of the apply thread. They are handled in order.

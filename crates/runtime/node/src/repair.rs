@@ -314,14 +314,14 @@ impl OfflineMember {
         let entry = Entry { kind: EntryKind::Membership, payload: self.membership.to_bytes() };
         let mut ops: Vec<LogOp> = self.clearing.into_iter().collect();
         ops.push(LogOp::SetMeta(meta));
-        ops.push(LogOp::Put(self.survey.last.next(), Record { epoch, entry }.to_bytes()));
+        ops.push(LogOp::Put(self.survey.last.next(), Record { epoch, entry }.to_bytes().into()));
         for (body, offset) in self.commands.into_iter().zip(2..) {
             let session = SessionId(rand::random());
             let command = |(number, body)| Command { session, number, acked_below: 0, body };
             let batch =
                 Batch { commands: [(0, Bytes::new()), (1, body)].map(command).into(), ..Batch::default() };
             let entry = Entry { kind: EntryKind::Commands, payload: batch.to_bytes() };
-            ops.push(LogOp::Put(self.survey.last.plus(offset), Record { epoch, entry }.to_bytes()));
+            ops.push(LogOp::Put(self.survey.last.plus(offset), Record { epoch, entry }.to_bytes().into()));
         }
         let written = self.log.append(&ops).and_then(|()| self.log.sync());
         written.map_err(|error| RepairError::Write { reason: with_sources(&error) })?;

@@ -72,7 +72,7 @@ mod tests {
         let identity = Identity { cluster: 1, node: NodeId(1), protocol: 0 };
         let (mut log, _) = Log::open(disk.clone(), identity, LogOptions::default()).unwrap();
         for slot in 1..=20 {
-            log.append(&[LogOp::Put(Slot(slot), Bytes::from(vec![1; 50_000]))]).unwrap();
+            log.append(&[LogOp::Put(Slot(slot), Bytes::from(vec![1; 50_000]).into())]).unwrap();
             log.sync().unwrap();
         }
         let (metrics, start) = (Metrics::default(), Instant::now());

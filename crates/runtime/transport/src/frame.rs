@@ -26,7 +26,7 @@
 use bytes::{Buf, Bytes, BytesMut};
 use consensus::{Keys, Lane, Membership, Signature};
 use consensus_dispatch::ProtocolNumber;
-use types::{NodeId, Reader, Wire, WireError};
+use types::{NodeId, Reader, Rope, RopeWriter, Wire, WireError};
 
 /// The longest kind-and-payload of a frame, in bytes. The largest thing that travels is one batch of log
 /// entries: a megabyte, or one command of the largest request that front-ends let in.
@@ -330,13 +330,23 @@ impl Verdict {
     }
 }
 
-/// Encodes a protocol message as a frame, once for all who get it.
-pub fn protocol_frame(message: &impl Wire) -> Bytes {
-    let mut out = Vec::with_capacity(FRAME_LEN_USUAL);
-    out.extend_from_slice(&[0; HEADER_LEN]);
-    out.push(0);
-    message.encode(&mut out);
-    finish_frame(out)
+/// Encodes a protocol message as a frame, once for all who get it. The frame refers to the message's large payloads.
+pub fn protocol_frame(message: &impl Wire) -> Rope {
+    let mut out = RopeWriter::new(FRAME_LEN_USUAL, 0);
+    out.copied().extend_from_slice(&[0; HEADER_LEN]);
+    out.copied().push(0);
+    message.encode_shared(&mut out);
+    finish_shared_frame(out)
+}
+
+fn finish_shared_frame(mut out: RopeWriter) -> Rope {
+    let (mut len, mut crc) = (0, 0);
+    out.pieces_after(HEADER_LEN).for_each(|piece| {
+        len += piece.len();
+        crc = crc32c::crc32c_append(crc, piece);
+    });
+    out.copied()[..HEADER_LEN].copy_from_slice(&frame_header(len as u32, crc));
+    out.finish()
 }
 
 /// Encodes a question.
@@ -547,7 +557,7 @@ mod tests {
     #[test]
     fn frames_come_out_whole_however_they_are_cut() {
         let sent = [
-            protocol_frame(&Bytes::from_static(b"hello")),
+            protocol_frame(&Bytes::from_static(b"hello")).joined(),
             question_frame(7, &Bytes::from_static(b"?")),
             answer_frame(7, &Bytes::new()),
             introduction_frame(&vec!["http://h:1".to_owned()]),
@@ -571,8 +581,18 @@ mod tests {
     }
 
     #[test]
+    fn a_frame_refers_to_a_large_payload_and_has_the_bytes_of_a_copied_one() {
+        let payload = Bytes::from(vec![7; 100_000]);
+        let message = vec![payload.clone(), Bytes::from_static(b"end")];
+        let frame = protocol_frame(&message);
+        assert!(frame.pieces().any(|piece| piece.as_ptr() == payload.as_ptr()));
+        let copied = [&[0; HEADER_LEN + 1][..], &message.to_bytes()].concat();
+        assert_eq!(frame.joined(), finish_frame(copied));
+    }
+
+    #[test]
     fn damage_is_noticed_before_anything_is_allocated() {
-        let good = protocol_frame(&Bytes::from_static(b"hello"));
+        let good = protocol_frame(&Bytes::from_static(b"hello")).joined();
         for bit in 0..good.len() * 8 {
             let mut bad = BytesMut::from(&good[..]);
             bad[bit / 8] ^= 1 << (bit % 8);
@@ -586,7 +606,7 @@ mod tests {
     /// megabytes, while heartbeats went into them.
     #[test]
     fn a_damaged_header_is_noticed_when_it_is_there() {
-        let good = protocol_frame(&Bytes::from_static(b"hello"));
+        let good = protocol_frame(&Bytes::from_static(b"hello")).joined();
         for bit in 0..HEADER_LEN * 8 {
             let mut bad = BytesMut::from(&good[..HEADER_LEN]);
             bad[bit / 8] ^= 1 << (bit % 8);

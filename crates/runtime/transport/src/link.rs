@@ -17,13 +17,13 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use os::Wakeup;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use scheduler::{Flush, flush_after_round};
 use tls::rustls::Connection;
-use types::NodeId;
 use types::sync::lock;
+use types::{NodeId, Rope};
 
 use crate::address::Address;
 use crate::dialer::{DialError, Dialed, Dialer};
@@ -71,7 +71,7 @@ struct State {
     /// The process that the stream leads to, if it has said.
     process: Option<u64>,
     /// What the socket did not take yet; the first may be half written.
-    queue: VecDeque<Bytes>,
+    queue: VecDeque<Rope>,
     queue_bytes: usize,
     /// Follows the queue, once the round that has added to it ends.
     staged: Staged,
@@ -81,7 +81,7 @@ struct State {
 /// Bytes that wait for a slow peer; beyond this frames are dropped. More than a core's window for one peer.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 
-/// Frames handed to the kernel in one call.
+/// Pieces of frames handed to the kernel in one call.
 const SLICES_MAX: usize = 64;
 
 /// Bytes that are encrypted at a time.
@@ -138,12 +138,12 @@ impl Link {
     }
 
     /// Sends frames in order without blocking, and leaves `frames` empty. Frames that can be neither written nor queued are dropped.
-    pub(crate) fn send(&self, frames: &mut VecDeque<Bytes>) {
+    pub(crate) fn send(&self, frames: &mut VecDeque<Rope>) {
         self.transmit(self.lock(), frames, QUEUE_BYTES_MAX);
     }
 
     /// Takes a signal and its frames, all or none, and sends them at the end of this thread's round. Returns whether it has taken them.
-    pub(crate) fn stage(self: &Arc<Self>, signal: Signal, channel: Channel, frames: &[Bytes]) -> bool {
+    pub(crate) fn stage(self: &Arc<Self>, signal: Signal, channel: Channel, frames: &[Rope]) -> bool {
         let mut state = self.lock();
         if state.stream.is_none() || state.queue_bytes + state.staged.len() >= QUEUE_BYTES_MAX {
             return false;
@@ -162,7 +162,7 @@ impl Link {
     fn transmit(
         &self,
         mut state: MutexGuard<'_, State>,
-        frames: &mut VecDeque<Bytes>,
+        frames: &mut VecDeque<Rope>,
         queue_bytes_max: usize,
     ) {
         let Some(stream) = state.stream.clone() else {
@@ -354,7 +354,7 @@ impl Link {
             let mut state = self.lock();
             let mut queue = std::mem::take(&mut state.queue);
             let written = self.write(stream, &mut state, &mut queue);
-            state.queue_bytes = queue.iter().map(Bytes::len).sum();
+            state.queue_bytes = queue.iter().map(Rope::len).sum();
             state.queue = queue;
             return written;
         }
@@ -362,7 +362,7 @@ impl Link {
     }
 
     /// Writes as much as the socket takes now. Returns `false`, and gives the connection up, if it failed.
-    fn write(&self, stream: &TcpStream, state: &mut State, frames: &mut VecDeque<Bytes>) -> bool {
+    fn write(&self, stream: &TcpStream, state: &mut State, frames: &mut VecDeque<Rope>) -> bool {
         let written = match &mut state.seal {
             None => write_clear(stream, frames),
             Some(seal) => write_sealed(stream, seal, frames),
@@ -430,11 +430,11 @@ impl State {
 }
 
 /// Writes until everything is written or the socket takes no more. Returns the bytes that it took.
-fn write_clear(mut stream: &TcpStream, frames: &mut VecDeque<Bytes>) -> io::Result<usize> {
+fn write_clear(mut stream: &TcpStream, frames: &mut VecDeque<Rope>) -> io::Result<usize> {
     let mut total = 0;
     while !frames.is_empty() {
         let slices: Vec<IoSlice<'_>> =
-            frames.iter().take(SLICES_MAX).map(|frame| IoSlice::new(frame)).collect();
+            frames.iter().flat_map(Rope::pieces).take(SLICES_MAX).map(IoSlice::new).collect();
         match stream.write_vectored(&slices) {
             Ok(written) => {
                 total += written;
@@ -452,7 +452,7 @@ fn write_clear(mut stream: &TcpStream, frames: &mut VecDeque<Bytes>) -> io::Resu
 fn write_sealed(
     mut stream: &TcpStream,
     seal: &mut Connection,
-    frames: &mut VecDeque<Bytes>,
+    frames: &mut VecDeque<Rope>,
 ) -> io::Result<usize> {
     let mut total = 0;
     loop {
@@ -466,9 +466,9 @@ fn write_sealed(
         }
         let mut sealed = 0;
         while sealed < SEALED_BYTES
-            && let Some(frame) = frames.front_mut()
+            && let Some(frame) = frames.front()
         {
-            let taken = seal.writer().write(frame)?;
+            let taken = seal.writer().write(frame.first())?;
             sealed += taken;
             advance(frames, taken);
         }
@@ -488,7 +488,7 @@ fn keeps_house(seal: &mut Connection, mut stream: &TcpStream) -> bool {
 }
 
 /// Removes the first `written` bytes.
-fn advance(frames: &mut VecDeque<Bytes>, mut written: usize) {
+fn advance(frames: &mut VecDeque<Rope>, mut written: usize) {
     while let Some(first) = frames.front_mut() {
         if written < first.len() {
             first.advance(written);
@@ -510,10 +510,9 @@ mod tests {
 
     #[test]
     fn partial_writes_leave_the_rest_in_order() {
-        let mut frames: VecDeque<Bytes> =
-            ["abc", "de", "fgh"].iter().map(|text| Bytes::from_static(text.as_bytes())).collect();
+        let mut frames: VecDeque<Rope> = ["abc", "de", "fgh"].map(Rope::from).into();
         advance(&mut frames, 4);
-        assert_eq!(frames, ["e", "fgh"]);
+        assert_eq!(frames, ["e", "fgh"].map(Rope::from));
         advance(&mut frames, 4);
         assert!(frames.is_empty());
     }

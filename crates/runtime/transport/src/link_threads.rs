@@ -198,7 +198,7 @@ mod tests {
         let mut stream = accept();
 
         let mut more_than_fits = vec![0; 16 << 20];
-        link.send(&mut [Bytes::from(more_than_fits.clone())].into());
+        link.send(&mut [Bytes::from(more_than_fits.clone()).into()].into());
         stream.read_exact(&mut more_than_fits).unwrap();
         wait_until_idle();
 

@@ -3,9 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use consensus::{Dest, Lane};
-use types::NodeId;
+use types::{NodeId, Rope};
 
 use crate::peer_set::Peers;
 use crate::rtt;
@@ -14,7 +13,7 @@ use crate::rtt;
 pub struct Outbox {
     peers: Arc<Peers>,
     /// Control and bulk frames.
-    frames: Vec<(NodeId, [VecDeque<Bytes>; 2])>,
+    frames: Vec<(NodeId, [VecDeque<Rope>; 2])>,
     is_empty: bool,
 }
 
@@ -25,14 +24,14 @@ impl Outbox {
     }
 
     /// Adds a frame for every node of `to`.
-    pub fn push(&mut self, to: &Dest, lane: Lane, frame: &Bytes) {
+    pub fn push(&mut self, to: &Dest, lane: Lane, frame: &(impl Clone + Into<Rope>)) {
         for node in to.nodes() {
             let known = self.frames.iter().position(|(peer, _)| peer == node);
             let index = known.unwrap_or_else(|| {
                 self.frames.push((*node, Default::default()));
                 self.frames.len() - 1
             });
-            self.frames[index].1[usize::from(lane == Lane::Bulk)].push_back(frame.clone());
+            self.frames[index].1[usize::from(lane == Lane::Bulk)].push_back(frame.clone().into());
             self.is_empty = false;
         }
     }

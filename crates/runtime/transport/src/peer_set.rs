@@ -11,7 +11,7 @@ use consensus::{Keys, Lane, Membership};
 use member_starts::Announcement;
 use tokio::sync::mpsc;
 use types::sync::{IgnorePoison, lock};
-use types::{ColdSort, NodeId, Time};
+use types::{ColdSort, NodeId, Rope, Time};
 
 use self::sharing::Sharing;
 use crate::address::Address;
@@ -261,7 +261,7 @@ impl Peers {
     /// Sends one frame now.
     pub fn send_one(&self, to: NodeId, lane: Lane, frame: Bytes) {
         if let Some(links) = self.current().iter().find(|links| links.peer == to) {
-            links.send(lane, &mut VecDeque::from([frame]));
+            links.send(lane, &mut VecDeque::from([frame.into()]));
         }
     }
 
@@ -378,7 +378,7 @@ impl Drop for Peers {
 
 impl PeerLinks {
     /// Sends frames in order without blocking, and leaves `frames` empty.
-    pub(crate) fn send(&self, lane: Lane, frames: &mut VecDeque<Bytes>) {
+    pub(crate) fn send(&self, lane: Lane, frames: &mut VecDeque<Rope>) {
         match (&self.path, lane) {
             (Path::Own { control, .. }, Lane::Control) => control.send(frames),
             (Path::Own { bulk, .. }, Lane::Bulk) => bulk.send(frames),

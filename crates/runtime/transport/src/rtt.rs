@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use types::Time;
+use types::{Rope, Time};
 
 use crate::frame::question_frame;
 use crate::peer_metrics::PeerMetrics;
@@ -21,7 +21,7 @@ pub const PROBE: &[u8] = &[0xd2];
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 
 /// A probe for a peer that is being sent to `now`, if it is time for one.
-pub(crate) fn due(peer: &PeerMetrics, now: Time) -> Option<Bytes> {
+pub(crate) fn due(peer: &PeerMetrics, now: Time) -> Option<Rope> {
     let last = Time(peer.probed_at.get());
     if now.since(last) < PROBE_EVERY {
         return None;
@@ -31,8 +31,8 @@ pub(crate) fn due(peer: &PeerMetrics, now: Time) -> Option<Bytes> {
 }
 
 /// A probe that leaves `now`.
-pub(crate) fn probe(now: Time) -> Bytes {
-    question_frame(now.0, &Bytes::from_static(PROBE))
+pub(crate) fn probe(now: Time) -> Rope {
+    question_frame(now.0, &Bytes::from_static(PROBE)).into()
 }
 
 /// The probe that left at `sent` was answered.

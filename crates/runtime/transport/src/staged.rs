@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use types::Rope;
 
 use crate::signal::{Channel, Signal};
 
@@ -14,7 +15,7 @@ const KEPT_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct Staged {
-    frames: VecDeque<Bytes>,
+    frames: VecDeque<Rope>,
     frame_bytes: usize,
     /// Follows `frames`.
     tail: Vec<u8>,
@@ -28,7 +29,7 @@ impl Staged {
     }
 
     /// Adds a signal and its frames. Frames need no signal of their own if the last one was the same.
-    pub(crate) fn add(&mut self, signal: Signal, channel: Channel, frames: &[Bytes]) {
+    pub(crate) fn add(&mut self, signal: Signal, channel: Channel, frames: &[Rope]) {
         let last = self.signal.replace((signal, channel));
         if last == self.signal && !frames.is_empty() {
             self.push(|_| (), frames);
@@ -41,11 +42,11 @@ impl Staged {
         self.signal = None;
     }
 
-    fn push(&mut self, header: impl FnOnce(&mut Vec<u8>), frames: &[Bytes]) {
+    fn push(&mut self, header: impl FnOnce(&mut Vec<u8>), frames: &[Rope]) {
         header(&mut self.tail);
         for frame in frames {
             if frame.len() <= COPIED_BYTES_MAX {
-                self.tail.extend_from_slice(frame);
+                frame.pieces().for_each(|piece| self.tail.extend_from_slice(piece));
             } else {
                 self.end_tail();
                 self.frame_bytes += frame.len();
@@ -63,7 +64,7 @@ impl Staged {
         }
     }
 
-    pub(crate) fn take(&mut self) -> VecDeque<Bytes> {
+    pub(crate) fn take(&mut self) -> VecDeque<Rope> {
         self.end_tail();
         self.frame_bytes = 0;
         std::mem::take(&mut self.frames)
@@ -73,7 +74,7 @@ impl Staged {
         if !self.tail.is_empty() {
             self.frame_bytes += self.tail.len();
             // One copy of the right size costs less than growing a new buffer in every round.
-            self.frames.push_back(Bytes::copy_from_slice(&self.tail));
+            self.frames.push_back(Bytes::copy_from_slice(&self.tail).into());
             self.tail.clear();
             self.tail.shrink_to(KEPT_BYTES_MAX);
         }
@@ -89,28 +90,28 @@ mod tests {
         let mut staged = Staged::default();
         staged.push(|out| out.extend(b"abc"), &[]);
         staged.write_in_place(|_| 1);
-        let long = Bytes::from(vec![7; COPIED_BYTES_MAX + 1]);
-        staged.push(|_| (), &[long.clone(), Bytes::from_static(b"d")]);
+        let long = Rope::from(vec![7; COPIED_BYTES_MAX + 1]);
+        staged.push(|_| (), &[long.clone(), Rope::from("d")]);
         staged.write_in_place(<[u8]>::len);
-        assert_eq!(staged.take(), [Bytes::from_static(b"bc"), long, Bytes::from_static(b"d")]);
+        assert_eq!(staged.take(), [Rope::from("bc"), long, Rope::from("d")]);
     }
 
     #[test]
     fn short_frames_are_joined_and_all_keep_their_order() {
         let (mut staged, short, long) =
-            (Staged::default(), Bytes::from_static(b"s"), Bytes::from(vec![7; COPIED_BYTES_MAX + 1]));
+            (Staged::default(), Rope::from("s"), Rope::from(vec![7; COPIED_BYTES_MAX + 1]));
         staged.push(|out| out.push(b'1'), std::slice::from_ref(&short));
         staged.push(|out| out.push(b'2'), &[long.clone(), short]);
         assert_eq!(staged.len(), 4 + long.len());
-        assert_eq!(staged.take(), [Bytes::from_static(b"1s2"), long, Bytes::from_static(b"s")]);
+        assert_eq!(staged.take(), [Rope::from("1s2"), long, Rope::from("s")]);
         assert_eq!(staged.len(), 0);
     }
 
     #[test]
     fn only_frames_that_continue_the_last_signal_go_without_one() {
         let is_signalled = |staged: &mut Staged, signal, cluster, count: usize| {
-            staged.add(signal, Channel { cluster, ..Channel::NONE }, &vec![Bytes::from_static(b"f"); count]);
-            staged.take().iter().map(Bytes::len).sum::<usize>() > count
+            staged.add(signal, Channel { cluster, ..Channel::NONE }, &vec![Rope::from("f"); count]);
+            staged.take().iter().map(Rope::len).sum::<usize>() > count
         };
         let staged = &mut Staged::default();
         let bulk = |sent| Signal::Bulk { sent };

@@ -401,7 +401,7 @@ mod tests {
     }
 
     fn accept(oracle: &mut Oracle, node: NodeId, record: &'static str) {
-        oracle.appended(node, vec![LogOp::Put(Slot(1), Bytes::from_static(record.as_bytes()))]);
+        oracle.appended(node, vec![LogOp::Put(Slot(1), Bytes::from_static(record.as_bytes()).into())]);
         oracle.synced(node).unwrap();
     }
 

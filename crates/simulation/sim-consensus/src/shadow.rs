@@ -204,7 +204,7 @@ impl Store {
             match op {
                 LogOp::SetMeta(meta) => self.meta = Some(meta.clone()),
                 LogOp::Put(slot, record) => {
-                    self.records.insert(*slot, record.clone());
+                    self.records.insert(*slot, record.joined());
                 }
                 LogOp::TruncateFrom(slot) => {
                     self.records = self.records.split(slot).0;
@@ -243,7 +243,7 @@ mod tests {
     use super::*;
 
     fn put(slot: u64, record: &'static str) -> LogOp {
-        LogOp::Put(Slot(slot), Bytes::from_static(record.as_bytes()))
+        LogOp::Put(Slot(slot), Bytes::from_static(record.as_bytes()).into())
     }
 
     fn found(records: &[&'static str]) -> Recovery {

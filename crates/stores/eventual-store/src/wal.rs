@@ -83,7 +83,7 @@ impl Wal {
         let record = write.to_bytes();
         self.unsynced_bytes += record.len() as u64;
         self.bytes_since_checkpoint += record.len() as u64;
-        self.log.append(&[LogOp::Put(Slot(write.seq.0), record)])?;
+        self.log.append(&[LogOp::Put(Slot(write.seq.0), record.into())])?;
         self.unreported = Some(write.seq);
         Ok(())
     }

@@ -191,12 +191,12 @@ impl Member {
         let (fill, len) = (rng.next_u64().to_le_bytes(), rng.between(8, 900) as usize);
         let bytes: Bytes = fill.into_iter().cycle().take(len).collect();
         let last = Slot(self.writers[index].model().records.len() as u64);
-        let append = LogOp::Put(last.next(), bytes.clone());
+        let append = LogOp::Put(last.next(), bytes.clone().into());
         let first = self.writers[index].log.as_ref()?.first();
         match rng.below(28) {
             0 => self.sync(index, &[LogOp::SetMeta(bytes.slice(..8))], true),
             1 if last > first => {
-                self.sync(index, &[LogOp::TruncateFrom(last), LogOp::Put(last, bytes)], true)
+                self.sync(index, &[LogOp::TruncateFrom(last), LogOp::Put(last, bytes.into())], true)
             }
             2 if last > first => self.sync(index, &[LogOp::CompactTo(last.prev())], true),
             // A rollover, and a log that leaves the journal.
@@ -228,7 +228,7 @@ impl Member {
         for op in ops {
             match op {
                 LogOp::SetMeta(meta) => model.meta = Some(meta.clone()),
-                LogOp::Put(_, record) => model.records.push(record.clone()),
+                LogOp::Put(_, record) => model.records.push(record.joined()),
                 LogOp::TruncateFrom(slot) => model.records.truncate(slot.prev().0 as usize),
                 LogOp::CompactTo(_) | LogOp::ResetTo { .. } => {}
             }

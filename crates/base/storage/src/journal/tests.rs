@@ -146,7 +146,7 @@ fn marked_log(stream: u64) -> (SimDisk, Log<SimDisk>) {
 }
 
 fn append(log: &mut Log<SimDisk>, journal: &mut Journal<SimDisk>) {
-    log.append(&[LogOp::Put(log.journal_slot().unwrap(), Bytes::from("record"))]).unwrap();
+    log.append(&[LogOp::Put(log.journal_slot().unwrap(), Bytes::from("record").into())]).unwrap();
     journal.write(vec![log.journal_entry()], None).unwrap();
 }
 

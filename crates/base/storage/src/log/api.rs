@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use types::{Buggify, NodeId, Slot, SlotState};
+use types::{Buggify, NodeId, Rope, Slot, SlotState};
 
 use super::continuation::JournalSource;
 #[cfg(development)]
@@ -28,7 +28,7 @@ pub enum LogOp {
     /// Replace the meta record.
     SetMeta(Bytes),
     /// Write the record of a slot: at most one above the last, and not below the first.
-    Put(Slot, Bytes),
+    Put(Slot, Rope),
     /// Forget this slot and all above it.
     TruncateFrom(Slot),
     /// Forget this slot and all below it.

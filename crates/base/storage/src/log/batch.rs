@@ -1,12 +1,15 @@
 //! Batches in a segment: writing one, and finding one among sectors that may be torn or damaged.
 
+use std::iter::once;
+
 use bytes::Bytes;
-use types::Wire;
+use types::{Rope, Wire};
 
 use super::description::{Description, Layout};
 use super::sector::{self, CONTENT_LEN, Label, Part, SECTOR_LEN, Sector};
 use super::segment::{HEADER_SECTORS, Image};
 use super::state::Location;
+use crate::DIRECT_ALIGNMENT;
 
 /// A log does not keep a larger buffer between batches.
 const KEPT_BYTES_MAX: usize = 8 * SECTOR_LEN;
@@ -37,27 +40,43 @@ impl Encoder {
         segment: u64,
         start: u64,
         number: u64,
-        records: &[u8],
+        records: &[Rope],
         synced_sectors: u64,
     ) -> (u32, &[u8]) {
         let stamp = crc32c::crc32c(&self.description);
         append_file_length(&mut self.description, synced_sectors);
         let (head, out) = (&self.description[..], &mut self.sectors);
-        out.clear();
-        out.reserve(
-            (2 * head.len().div_ceil(CONTENT_LEN) + records.len().div_ceil(CONTENT_LEN)) * SECTOR_LEN,
-        );
-        for (part, bytes) in [(Part::Head, head), (Part::Data, records), (Part::Tail, head)] {
-            let at = start + (out.len() / SECTOR_LEN) as u64;
-            seal_part(segment, at, Label { part, index: 0, batch: number, low: self.low, stamp }, bytes, out);
-        }
-        (stamp, &self.sectors)
+        let head_sectors = head.len().div_ceil(CONTENT_LEN);
+        let data_sectors = records.iter().map(Rope::len).sum::<usize>().div_ceil(CONTENT_LEN);
+        let padding = make_room(out, (2 * head_sectors + data_sectors) * SECTOR_LEN);
+        let label = |part| Label { part, index: 0, batch: number, low: self.low, stamp };
+        let data = start + head_sectors as u64;
+        sector::seal_all(segment, start, label(Part::Head), once(head), out);
+        sector::seal_all(segment, data, label(Part::Data), records.iter().flat_map(Rope::pieces), out);
+        sector::seal_all(segment, data + data_sectors as u64, label(Part::Tail), once(head), out);
+        (stamp, &self.sectors[padding..])
     }
 
     /// Whether its buffers are small enough to keep.
     pub fn is_small(&self) -> bool {
         self.sectors.capacity() <= KEPT_BYTES_MAX
     }
+}
+
+/// Empties `out`, and reserves room for `len` bytes. Returns how many bytes of padding it has put before them.
+///
+/// A large batch is aligned, so that the disk can write it without a copy. For a small one, padding would double what each log keeps.
+fn make_room(out: &mut Vec<u8>, len: usize) -> usize {
+    out.clear();
+    if len <= KEPT_BYTES_MAX {
+        out.reserve(len);
+        return 0;
+    }
+    // A new buffer, since growing the old one would copy it.
+    *out = Vec::with_capacity(len + DIRECT_ALIGNMENT);
+    let padding = out.as_ptr().addr().wrapping_neg() % DIRECT_ALIGNMENT;
+    out.resize(padding, 0);
+    padding
 }
 
 /// Pads a description, and ends the padding with the file's length if there is room. Readers that do not know of it ignore it.
@@ -71,13 +90,6 @@ fn append_file_length(description: &mut Vec<u8>, sectors: u64) {
 /// Where the file's length stands, counted from the start of a description of `len` bytes.
 fn file_length_at(len: usize) -> Option<usize> {
     len.next_multiple_of(CONTENT_LEN).checked_sub(size_of::<u32>()).filter(|at| *at >= len)
-}
-
-/// Appends the sectors of one part of a batch, the first of which is sector `at` of the segment.
-fn seal_part(segment: u64, at: u64, label: Label, bytes: &[u8], out: &mut Vec<u8>) {
-    for ((index, at), content) in (0u32..).zip(at..).zip(bytes.chunks(CONTENT_LEN)) {
-        sector::seal(segment, at, Label { index, ..label }, content, out);
-    }
 }
 
 /// A batch found in a segment: its description is intact, its records may not be.
@@ -138,7 +150,7 @@ impl Found {
         for (part, start) in copies {
             let mut out = Vec::new();
             let label = Label { part, index: 0, batch: self.number, low: self.low, stamp: self.stamp };
-            seal_part(segment, start, label, &bytes, &mut out);
+            sector::seal_all(segment, start, label, once(&bytes[..]), &mut out);
             sectors.extend((start..).zip(out.chunks(SECTOR_LEN).map(<[u8]>::to_vec)));
         }
         sectors
@@ -279,4 +291,18 @@ pub(super) fn cut_record(place: &Location, contents: &[u8]) -> Option<Bytes> {
     let start = if place.len == 0 { 0 } else { place.offset as usize % CONTENT_LEN };
     let bytes = contents.get(start..start + place.len as usize)?;
     (crc32c::crc32c(bytes) == place.crc).then(|| Bytes::copy_from_slice(bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_large_batch_is_padded_and_it_begins_at_an_aligned_address() {
+        let mut out = vec![1; 3];
+        assert_eq!((make_room(&mut out, KEPT_BYTES_MAX), out.len()), (0, 0));
+        let padding = make_room(&mut out, KEPT_BYTES_MAX + SECTOR_LEN);
+        out.resize(padding + KEPT_BYTES_MAX + SECTOR_LEN, 1);
+        assert!(out[padding..].as_ptr().addr().is_multiple_of(DIRECT_ALIGNMENT));
+    }
 }

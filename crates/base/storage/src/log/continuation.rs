@@ -17,7 +17,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use types::{Slot, SlotState, assert_invariant};
+use types::{Rope, Slot, SlotState, assert_invariant};
 
 use super::Log;
 use super::api::{LogOp, OpenLogError, Recovery, WriteLogError};
@@ -122,7 +122,7 @@ impl<D: Disk> Log<D> {
             "batch {} does more than append",
             self.chain.next
         );
-        let records = pending.records[pending.journaled..].to_vec();
+        let records = Vec::from_iter(pending.records[pending.journaled..].iter().map(Rope::joined));
         pending.journaled = pending.records.len();
         JournalEntry {
             stream: continuation.map_or(0, |continuation| continuation.stream),
@@ -152,7 +152,7 @@ impl<D: Disk> Log<D> {
             }
             for record in entry.records {
                 recovery.records.push(SlotState::Ok(record.clone()));
-                puts.push(LogOp::Put(next, record));
+                puts.push(LogOp::Put(next, record.into()));
                 next = after(next);
             }
         }

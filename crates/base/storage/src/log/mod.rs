@@ -45,8 +45,7 @@ mod write;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use bytes::Bytes;
-use types::Slot;
+use types::{Rope, Slot};
 
 pub use api::{Identity, LogOp, LogOptions, OpenLogError, ReadLogError, Recovery, WriteLogError};
 pub use continuation::{JournalEntry, JournalMark, JournalSource, JournalStream};
@@ -86,7 +85,7 @@ pub struct Log<D: Disk> {
     failed: bool,
     /// What a planted bug writes instead of the meta record.
     #[cfg(development)]
-    previous_meta: types::SlotState<Bytes>,
+    previous_meta: types::SlotState<bytes::Bytes>,
 }
 
 /// The record of a slot.
@@ -96,7 +95,7 @@ enum Entry {
     /// Appended as operation `index` of the next batch, and not synced yet.
     Pending {
         index: usize,
-        record: Bytes,
+        record: Rope,
     },
 }
 

@@ -35,7 +35,7 @@ impl<D: Disk> Log<D> {
 
     fn record(&self, slot: Slot) -> Result<Bytes, ReadLogError> {
         match self.state.records.get(&slot) {
-            Some(Entry::Pending { record, .. }) => Ok(record.clone()),
+            Some(Entry::Pending { record, .. }) => Ok(record.joined()),
             Some(Entry::Stored(place)) => self.stored(slot, place),
             None if slot < self.state.first || slot > self.state.last => Err(ReadLogError::Missing { slot }),
             None => Err(ReadLogError::Damaged { slot, source: None }),

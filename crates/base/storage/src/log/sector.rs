@@ -77,20 +77,57 @@ impl<Content> Sector<Content> {
 
 /// Appends a sector to `out`: `content`, at most `CONTENT_LEN` bytes, is padded with zeros.
 pub(super) fn seal(segment: u64, number: u64, label: Label, content: &[u8], out: &mut Vec<u8>) {
-    // The place stands before the sector, so that one pass checksums both.
-    let mut placed = [0; PLACE_LEN + SECTOR_LEN];
-    placed[..PLACE_LEN].copy_from_slice(&place(segment, number));
-    let sector = &mut placed[PLACE_LEN..];
-    sector[0] = label.part as u8;
-    sector[4..8].copy_from_slice(&label.index.to_le_bytes());
-    sector[8..16].copy_from_slice(&label.batch.to_le_bytes());
-    sector[16..24].copy_from_slice(&label.low.to_le_bytes());
-    sector[24..CONTENT_AT].copy_from_slice(&label.stamp.to_le_bytes());
-    let len = content.len().min(CONTENT_LEN);
-    sector[CONTENT_AT..][..len].copy_from_slice(&content[..len]);
-    let (covered, crc) = placed.split_at_mut(PLACE_LEN + CRC_AT);
-    crc.copy_from_slice(&crc32c::crc32c(covered).to_le_bytes());
-    out.extend_from_slice(&placed[PLACE_LEN..]);
+    let start = begin(label, out);
+    out.extend_from_slice(&content[..content.len().min(CONTENT_LEN)]);
+    end(segment, number, start, out);
+}
+
+/// Appends as many sectors as the concatenation of `pieces` needs. The first is sector `number`, and their labels count from `first`.
+/// Each byte is copied once, straight to its place.
+pub(super) fn seal_all<'a>(
+    segment: u64,
+    number: u64,
+    first: Label,
+    mut pieces: impl Iterator<Item = &'a [u8]>,
+    out: &mut Vec<u8>,
+) {
+    let mut next_piece = || pieces.find(|piece| !piece.is_empty()).unwrap_or_default();
+    let mut piece = next_piece();
+    for (index, number) in (first.index..).zip(number..) {
+        if piece.is_empty() {
+            return;
+        }
+        let start = begin(Label { index, ..first }, out);
+        let mut room = CONTENT_LEN;
+        while room > 0 && !piece.is_empty() {
+            let (fitting, rest) = piece.split_at(piece.len().min(room));
+            out.extend_from_slice(fitting);
+            room -= fitting.len();
+            piece = if rest.is_empty() { next_piece() } else { rest };
+        }
+        end(segment, number, start, out);
+    }
+}
+
+/// Appends what stands before a sector's content. Returns where the sector starts.
+#[inline]
+fn begin(label: Label, out: &mut Vec<u8>) -> usize {
+    let mut head = [0; CONTENT_AT];
+    head[0] = label.part as u8;
+    head[4..8].copy_from_slice(&label.index.to_le_bytes());
+    head[8..16].copy_from_slice(&label.batch.to_le_bytes());
+    head[16..24].copy_from_slice(&label.low.to_le_bytes());
+    head[24..].copy_from_slice(&label.stamp.to_le_bytes());
+    out.extend_from_slice(&head);
+    out.len() - CONTENT_AT
+}
+
+/// Pads the sector that starts at `start`, and appends its checksum.
+#[inline]
+fn end(segment: u64, number: u64, start: usize, out: &mut Vec<u8>) {
+    out.resize(start + CRC_AT, 0);
+    let crc = checksum(segment, number, &out[start..]);
+    out.extend_from_slice(&crc.to_le_bytes());
 }
 
 /// Reads the sector `number` of a segment from its `SECTOR_LEN` bytes.
@@ -173,6 +210,24 @@ mod tests {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
             assert_eq!(open(2, 9, &flipped), Sector::Bad, "bit {bit}");
+        }
+    }
+
+    #[test]
+    fn pieces_fill_the_same_sectors_however_they_are_cut() {
+        for len in [0, 1, CONTENT_LEN, 2 * CONTENT_LEN + 1] {
+            let content = Vec::from_iter((0..len).map(|at| at as u8));
+            let mut expected = Vec::new();
+            for (offset, content) in (0u32..).zip(content.chunks(CONTENT_LEN)) {
+                let label = Label { index: LABEL.index + offset, ..LABEL };
+                seal(2, 9 + u64::from(offset), label, content, &mut expected);
+            }
+            for piece_len in [1, 7, CONTENT_LEN, CONTENT_LEN + 1] {
+                let pieces = content.chunks(piece_len).flat_map(|piece| [&[][..], piece]);
+                let mut sealed = Vec::new();
+                seal_all(2, 9, LABEL, pieces, &mut sealed);
+                assert_eq!(sealed, expected, "{len} bytes in pieces of {piece_len}");
+            }
         }
     }
 

@@ -41,7 +41,7 @@ impl Model {
             match op {
                 LogOp::SetMeta(meta) => self.meta = SlotState::Ok(meta.clone()),
                 LogOp::Put(slot, record) => {
-                    self.records.insert(slot.0, record.clone());
+                    self.records.insert(slot.0, record.joined());
                     self.last = self.last.max(slot.0);
                 }
                 LogOp::TruncateFrom(slot) => self.last = self.last.min(slot.0.max(self.first) - 1),
@@ -96,9 +96,9 @@ fn random_ops(rng: &mut Rng, model: &Model) -> Vec<LogOp> {
             4 => LogOp::TruncateFrom(within),
             5 => LogOp::CompactTo(within),
             6 if rng.below(8) == 0 => LogOp::ResetTo { at: Slot(rng.between(1, model.last + 9)) },
-            7 if model.first <= within.0 => LogOp::Put(within, random_bytes(rng, 700)),
-            8 => LogOp::Put(Slot(model.last + 1), random_bytes(rng, 9000)),
-            _ => LogOp::Put(Slot(model.last + 1), random_bytes(rng, 700)),
+            7 if model.first <= within.0 => LogOp::Put(within, random_bytes(rng, 700).into()),
+            8 => LogOp::Put(Slot(model.last + 1), random_bytes(rng, 9000).into()),
+            _ => LogOp::Put(Slot(model.last + 1), random_bytes(rng, 700).into()),
         };
         model.apply(std::slice::from_ref(&op));
         ops.push(op);

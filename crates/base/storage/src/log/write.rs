@@ -1,9 +1,7 @@
 //! Appending batches and making them durable.
 
-use std::borrow::Cow;
-
 use bytes::Bytes;
-use types::{Buggify, Slot, SlotState, assert_invariant, buggify, planted};
+use types::{Buggify, Rope, Slot, SlotState, assert_invariant, buggify, planted};
 
 use super::api::{LogOp, WriteLogError};
 use super::continuation::{Continuation, JournalMark};
@@ -27,7 +25,7 @@ const KEPT_OPS_MAX: usize = 16;
 #[derive(Debug, Default)]
 pub(super) struct Pending {
     pub ops: Vec<BatchOp>,
-    pub records: Vec<Bytes>,
+    pub records: Vec<Rope>,
     /// Bytes of `records`.
     pub records_len: usize,
     /// How many of `ops` were handed to the journal.
@@ -208,12 +206,8 @@ impl<D: Disk> Log<D> {
         // A file grows only for a batch, whose sync makes that durable.
         let synced_sectors = self.segments[&self.current].bytes / SECTOR_LEN as u64;
         self.grow_for(total)?;
-        let records = match &pending.records[..] {
-            [only] => Cow::Borrowed(&only[..]),
-            several => Cow::Owned(several.concat()),
-        };
         let (stamp, bytes) =
-            encoder.finish(self.current, self.next_sector, self.chain.next, &records, synced_sectors);
+            encoder.finish(self.current, self.next_sector, self.chain.next, &pending.records, synced_sectors);
         assert_invariant!(
             bytes.len() as u64 == total * SECTOR_LEN as u64,
             SyncStoresAll,
@@ -421,7 +415,7 @@ fn put_down<F: DiskFile>(
     sectors.into_iter().try_for_each(|(offset, bytes)| file.write_at(offset, bytes))
 }
 
-fn put(slot: Slot, record: &Bytes) -> BatchOp {
+fn put(slot: Slot, record: &Rope) -> BatchOp {
     let len = u32::try_from(record.len()).expect("a batch is limited in bytes");
-    BatchOp::Put { slot, len, crc: crc32c::crc32c(record) }
+    BatchOp::Put { slot, len, crc: record.pieces().fold(0, crc32c::crc32c_append) }
 }

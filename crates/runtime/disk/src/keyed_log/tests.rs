@@ -24,7 +24,7 @@ fn open(root: &Path, letters: &str) -> Result<(KeyedLog<RealDisk>, Recovery), Op
 fn fill<D: Disk>(log: &mut KeyedLog<D>, record: &[u8]) {
     log.append(&[LogOp::ResetTo { at: Slot(3) }, LogOp::SetMeta("secret vote".into())]).unwrap();
     for slot in 4..=6 {
-        log.append(&[LogOp::Put(Slot(slot), Bytes::copy_from_slice(record))]).unwrap();
+        log.append(&[LogOp::Put(Slot(slot), Bytes::copy_from_slice(record).into())]).unwrap();
         log.sync().unwrap();
     }
 }
@@ -86,7 +86,7 @@ fn a_record_that_is_moved_to_another_slot_is_refused() {
     let (mut log, _) = open().unwrap();
     fill(&mut log, b"secret");
     let sealed = log.log.read(Slot(4), Slot(4), 0).unwrap().remove(0);
-    log.log.append(&[LogOp::Put(Slot(7), sealed)]).unwrap();
+    log.log.append(&[LogOp::Put(Slot(7), sealed.into())]).unwrap();
     log.sync().unwrap();
     assert!(matches!(log.read(Slot(7), Slot(7), 0), Err(ReadLogError::Damaged { slot: Slot(7), .. })));
     drop(log);

@@ -9,7 +9,7 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
+use types::Rope;
 
 /// Also how much of one group can be ahead of another group's frame on a connection.
 const WINDOW_MAX: u64 = 4 << 20;
@@ -27,7 +27,7 @@ pub(super) struct Sending {
     /// The total that the receiver was last told.
     announced: u64,
     credited: u64,
-    held: VecDeque<Bytes>,
+    held: VecDeque<Rope>,
     held_bytes: usize,
 }
 
@@ -48,7 +48,7 @@ impl Sending {
     }
 
     /// Passes `frames` to `send` as [`release`](Sending::release) would, if none waits and all have credit. Returns whether it did.
-    pub(super) fn pass(&mut self, frames: &[Bytes], send: impl FnOnce(u64, &[Bytes]) -> bool) -> bool {
+    pub(super) fn pass(&mut self, frames: &[Rope], send: impl FnOnce(u64, &[Rope]) -> bool) -> bool {
         let total = self.sent + frames.iter().map(|frame| frame.len() as u64).sum::<u64>();
         let may_pass = self.held.is_empty() && total - self.credited <= self.window;
         // The receiver needs the total only once it owes credit. Until then the signal stays the same, and can be left out.
@@ -65,7 +65,7 @@ impl Sending {
     }
 
     /// Queues frames. Returns how many were dropped.
-    pub(super) fn hold(&mut self, frames: &mut VecDeque<Bytes>) -> usize {
+    pub(super) fn hold(&mut self, frames: &mut VecDeque<Rope>) -> usize {
         let mut dropped = 0;
         while let Some(frame) = frames.pop_front() {
             if self.held.is_empty() || self.held_bytes + frame.len() <= HELD_BYTES_MAX {
@@ -79,7 +79,7 @@ impl Sending {
     }
 
     /// Passes the frames that have credit to `send`, with the total that they reach. Those that it refuses are dropped, and use no credit.
-    pub(super) fn release(&mut self, mut send: impl FnMut(u64, &[Bytes]) -> bool) {
+    pub(super) fn release(&mut self, mut send: impl FnMut(u64, &[Rope]) -> bool) {
         while !self.held.is_empty() && self.sent - self.credited < self.window {
             let (mut count, mut total) = (0, self.sent);
             while count < self.held.len() && total - self.credited < self.window {
@@ -124,7 +124,7 @@ mod tests {
     const FRAME: usize = WINDOW_MAX as usize / 4;
 
     fn holding(frames: usize) -> Sending {
-        let (mut sending, frame) = (Sending::new(u64::MAX), Bytes::from(vec![0; FRAME]));
+        let (mut sending, frame) = (Sending::new(u64::MAX), Rope::from(vec![0; FRAME]));
         assert_eq!(
             sending.hold(&mut vec![frame; frames].into()),
             frames.saturating_sub(HELD_BYTES_MAX / FRAME)
@@ -158,7 +158,7 @@ mod tests {
     #[test]
     fn the_smallest_window_is_still_worth_a_credit() {
         let mut sending = Sending::new(0);
-        sending.hold(&mut vec![Bytes::from(vec![0; FRAME / 2]); 8].into());
+        sending.hold(&mut vec![Rope::from(vec![0; FRAME / 2]); 8].into());
         assert_eq!(released(&mut sending), 2);
         assert!(Receiving { received: sending.sent, granted: 0 }.is_due());
     }
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn a_frame_passes_the_queue_only_with_credit_and_overtakes_no_other() {
-        let frame = [Bytes::from(vec![0; FRAME])];
+        let frame = [Rope::from(vec![0; FRAME])];
         assert!(!holding(1).pass(&frame, |_, _| true));
         let mut sending = holding(0);
         assert!(sending.pass(&frame, |_, _| false), "it is dropped, and uses no credit");
@@ -182,7 +182,7 @@ mod tests {
     #[test]
     fn a_total_is_announced_once_it_is_worth_a_credit() {
         let mut sending = Sending::new(0);
-        let frame = [Bytes::from(vec![0; WINDOW_MIN as usize / 2])];
+        let frame = [Rope::from(vec![0; WINDOW_MIN as usize / 2])];
         for expected in [0, WINDOW_MIN, WINDOW_MIN, 2 * WINDOW_MIN] {
             assert!(sending.pass(&frame, |total, _| {
                 assert_eq!(total, expected);

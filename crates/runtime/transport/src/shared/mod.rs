@@ -21,10 +21,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, RwLock, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use consensus::Lane;
-use types::NodeId;
 use types::sync::{IgnorePoison, lock};
+use types::{NodeId, Rope};
 
 pub(crate) use self::demux::Demux;
 pub(crate) use self::route::{LinkChange, Route};
@@ -114,7 +113,7 @@ impl SharedLinks {
     }
 
     /// Sends a signal and the frames that belong to it, all or none. Returns whether they were taken.
-    fn send(&self, member: NodeId, signal: Signal, channel: Channel, frames: &[Bytes]) -> bool {
+    fn send(&self, member: NodeId, signal: Signal, channel: Channel, frames: &[Rope]) -> bool {
         let lane = if matches!(signal, Signal::Bulk { .. }) { Lane::Bulk } else { Lane::Control };
         self.link(member).is_some_and(|link| link.lane(lane).stage(signal, channel, frames))
     }

@@ -5,10 +5,9 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use bytes::Bytes;
 use consensus::Lane;
-use types::NodeId;
 use types::sync::lock;
+use types::{NodeId, Rope};
 
 use super::credits::{Receiving, Sending};
 use super::{HostOf, SharedLinks};
@@ -81,7 +80,7 @@ impl Route {
     }
 
     /// Sends frames in order without blocking, and leaves `frames` empty.
-    pub(crate) fn send(&self, lane: Lane, frames: &mut VecDeque<Bytes>) {
+    pub(crate) fn send(&self, lane: Lane, frames: &mut VecDeque<Rope>) {
         let mut state = self.lock();
         match lane {
             Lane::Control => {
@@ -94,7 +93,7 @@ impl Route {
             }
             Lane::Bulk => {
                 let host = self.host(&state);
-                let send = |sent, frames: &[Bytes]| self.transmit(host, Signal::Bulk { sent }, frames);
+                let send = |sent, frames: &[Rope]| self.transmit(host, Signal::Bulk { sent }, frames);
                 if state.sending.pass(frames.make_contiguous(), send) {
                     return frames.clear();
                 }
@@ -182,7 +181,7 @@ impl Route {
         }
     }
 
-    fn transmit(&self, host: NodeId, signal: Signal, frames: &[Bytes]) -> bool {
+    fn transmit(&self, host: NodeId, signal: Signal, frames: &[Rope]) -> bool {
         let is_sent = self.links.send(host, signal, self.channel, frames);
         match is_sent {
             true => self.counters.sent_bytes.add(frames.iter().map(|frame| frame.len() as u64).sum()),

@@ -95,7 +95,7 @@ impl Journal {
         open.unsynced.push(entry);
         let starts_sync = open.unsynced.len() == 1;
         open.log
-            .append(&[LogOp::Put(open.log.last().next(), position)])
+            .append(&[LogOp::Put(open.log.last().next(), position.into())])
             .map_err(|error| self.fail(env, &error))?;
         if starts_sync {
             env.set_timer(self.node, env.now() + write_latency(env, self.node), Timer::Sync);

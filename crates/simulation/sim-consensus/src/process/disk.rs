@@ -151,7 +151,7 @@ impl<P: Consensus> Process<P> {
 pub(super) fn encode<P: Consensus>(op: &StoreOp<P>) -> LogOp {
     match op {
         StoreOp::SetMeta(meta) => LogOp::SetMeta(bytes_of(meta)),
-        StoreOp::Put(slot, record) => LogOp::Put(*slot, bytes_of(record)),
+        StoreOp::Put(slot, record) => LogOp::Put(*slot, bytes_of(record).into()),
         StoreOp::TruncateFrom(slot) => LogOp::TruncateFrom(*slot),
         StoreOp::CompactTo(slot) => LogOp::CompactTo(*slot),
         StoreOp::ResetTo { at } => LogOp::ResetTo { at: *at },

@@ -15,7 +15,7 @@ fn record(slot: u64) -> Bytes {
 }
 
 fn put(slot: u64) -> LogOp {
-    LogOp::Put(Slot(slot), record(slot))
+    LogOp::Put(Slot(slot), record(slot).into())
 }
 
 #[test]
@@ -63,9 +63,10 @@ fn truncation_and_rewriting_within_one_batch_keep_the_last_word() {
     let disk = SimDisk::default();
     let (mut log, _) = open(&disk);
     log.append(&[put(1), put(2), put(3)]).unwrap();
-    log.append(&[LogOp::TruncateFrom(Slot(2)), LogOp::Put(Slot(2), Bytes::from_static(b"new"))]).unwrap();
+    log.append(&[LogOp::TruncateFrom(Slot(2)), LogOp::Put(Slot(2), Bytes::from_static(b"new").into())])
+        .unwrap();
     log.sync().unwrap();
-    log.append(&[LogOp::Put(Slot(1), Bytes::new())]).unwrap();
+    log.append(&[LogOp::Put(Slot(1), Bytes::new().into())]).unwrap();
     log.sync().unwrap();
     let expected = vec![Bytes::new(), Bytes::from_static(b"new")];
     assert_eq!(log.read(Slot(1), Slot(2), 1 << 20).unwrap(), expected);

@@ -195,7 +195,7 @@ fn damage_is_found_again_until_it_is_written_over() {
         // New batches behind the damage do not hide it.
         log = subject.reopen().unwrap().0;
         let next = log.last().next();
-        log.append(&[LogOp::Put(next, Bytes::from_static(b"new"))]).unwrap();
+        log.append(&[LogOp::Put(next, Bytes::from_static(b"new").into())]).unwrap();
         log.sync().unwrap();
         let (mut log, third) = subject.reopen().unwrap();
         assert_eq!(damaged_slots(&first), damaged_slots(&third), "seed {seed}: {:?}", third.report);
@@ -204,7 +204,7 @@ fn damage_is_found_again_until_it_is_written_over() {
 
         // Its owner writes again what was lost.
         let mut ops = vec![LogOp::SetMeta(Bytes::from_static(b"meta")), LogOp::TruncateFrom(log.last())];
-        ops.extend(damaged_slots(&third).iter().map(|slot| LogOp::Put(Slot(*slot), Bytes::new())));
+        ops.extend(damaged_slots(&third).iter().map(|slot| LogOp::Put(Slot(*slot), Bytes::new().into())));
         log.append(&ops).unwrap();
         log.sync().unwrap();
         let (_, repaired) = subject.reopen().unwrap();
@@ -219,7 +219,7 @@ fn what_the_disk_has_done_is_counted_even_if_nothing_is_missing() {
     let (mut log, _) = open_with(&disk, SEGMENT_BYTES).unwrap();
     let record = Bytes::from(vec![7; 2 * SECTOR_LEN]);
     for slot in 1..=3 {
-        log.append(&[LogOp::Put(Slot(slot), record.clone())]).unwrap();
+        log.append(&[LogOp::Put(Slot(slot), record.clone().into())]).unwrap();
         log.sync().unwrap();
     }
     log.append(&[LogOp::CompactTo(Slot(2))]).unwrap();
@@ -275,7 +275,7 @@ fn a_stale_batch_is_not_taken_for_the_one_that_replaced_it() {
         let (mut log, _) = open_with(&disk, SEGMENT_BYTES).unwrap();
         for record in ["same", record, "after"] {
             let slot = log.last().next();
-            log.append(&[LogOp::Put(slot, Bytes::from_static(record.as_bytes()))]).unwrap();
+            log.append(&[LogOp::Put(slot, Bytes::from_static(record.as_bytes()).into())]).unwrap();
             log.sync().unwrap();
         }
         disk
@@ -309,7 +309,7 @@ fn lost_records_stay_damaged_when_the_proof_of_their_sync_is_erased() {
     let disk = SimDisk::default();
     let (mut log, _) = open_with(&disk, SEGMENT_BYTES).unwrap();
     for slot in 1..=3 {
-        log.append(&[LogOp::Put(Slot(slot), Bytes::from(vec![7; 900]))]).unwrap();
+        log.append(&[LogOp::Put(Slot(slot), Bytes::from(vec![7; 900]).into())]).unwrap();
         log.sync().unwrap();
     }
     let data_of = |slot| match log.state.records[&Slot(slot)] {
@@ -336,7 +336,8 @@ fn a_file_that_is_cut_short_anywhere_has_a_damaged_tail_or_has_lost_nothing() {
     for slot in 1..=9 {
         // The descriptions take one or two sectors, and some leave no room for the file's length.
         let meta = Bytes::from(vec![1; 290 + 2 * slot as usize]);
-        log.append(&[LogOp::SetMeta(meta), LogOp::Put(Slot(slot), Bytes::from(vec![7; 900]))]).unwrap();
+        log.append(&[LogOp::SetMeta(meta), LogOp::Put(Slot(slot), Bytes::from(vec![7; 900]).into())])
+            .unwrap();
         log.sync().unwrap();
     }
     let (content, used) = (whole.content(&name).unwrap(), log.next_sector);
@@ -359,7 +360,7 @@ fn a_file_that_is_cut_short_anywhere_has_a_damaged_tail_or_has_lost_nothing() {
         // Neither another start nor a later batch hides it, wherever the power fails.
         let (mut log, again) = open_with(&disk, 64 << 10).unwrap();
         assert!(again.tail_damaged, "{sectors} sectors");
-        log.append(&[LogOp::Put(log.last().next(), Bytes::from_static(b"new"))]).unwrap();
+        log.append(&[LogOp::Put(log.last().next(), Bytes::from_static(b"new").into())]).unwrap();
         log.sync().unwrap();
         assert_eq!(disk.content(&name).unwrap().len(), sectors as usize * SECTOR_LEN);
         assert!(open_with(&disk, 64 << 10).unwrap().1.tail_damaged, "{sectors} sectors");

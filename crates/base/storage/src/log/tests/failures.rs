@@ -9,7 +9,7 @@ use crate::{Act, DiskFault, LogOp, SimDisk, WriteLogError};
 const SEGMENT_BYTES: u64 = 16 << 10;
 
 fn put(slot: u64) -> LogOp {
-    LogOp::Put(Slot(slot), Bytes::from(vec![slot as u8; 1000]))
+    LogOp::Put(Slot(slot), Bytes::from(vec![slot as u8; 1000]).into())
 }
 
 #[test]

@@ -26,7 +26,7 @@ fn dump(bytes: &[u8]) -> String {
 fn sample() -> SimDisk {
     let disk = SimDisk::default();
     let (mut log, _) = open_with(&disk, 8 << 10).unwrap();
-    let put = |slot, text: &'static str| LogOp::Put(Slot(slot), Bytes::from_static(text.as_bytes()));
+    let put = |slot, text: &'static str| LogOp::Put(Slot(slot), Bytes::from_static(text.as_bytes()).into());
     log.append(&[LogOp::SetMeta(Bytes::from_static(b"meta")), put(1, "one"), put(2, "two")]).unwrap();
     log.sync().unwrap();
     log.append(&[LogOp::TruncateFrom(Slot(2)), put(2, "zwei"), LogOp::CompactTo(Slot(1))]).unwrap();
@@ -46,8 +46,11 @@ fn the_bytes_are_the_specified_ones() {
 fn a_batch_of_one_small_record_takes_three_sectors() {
     let disk = SimDisk::default();
     let (mut log, _) = open_with(&disk, 8 << 10).unwrap();
-    log.append(&[LogOp::SetMeta(Bytes::from(vec![1; 64])), LogOp::Put(Slot(1), Bytes::from(vec![7; 400]))])
-        .unwrap();
+    log.append(&[
+        LogOp::SetMeta(Bytes::from(vec![1; 64])),
+        LogOp::Put(Slot(1), Bytes::from(vec![7; 400]).into()),
+    ])
+    .unwrap();
     let before = log.next_sector;
     log.sync().unwrap();
     assert_eq!(log.next_sector - before, 3);

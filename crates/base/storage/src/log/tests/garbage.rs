@@ -57,7 +57,7 @@ fn logs_with_any_number_of_mutations_never_panic() {
         if let Ok((mut log, recovery)) = open_with(&disk, 8 << 10) {
             assert!(recovery.records.len() < 1000);
             let next = log.last().next();
-            log.append(&[crate::LogOp::Put(next, Bytes::new())]).unwrap();
+            log.append(&[crate::LogOp::Put(next, Bytes::new().into())]).unwrap();
             log.sync().unwrap();
         }
     }
@@ -100,7 +100,7 @@ fn absurd_numbers_under_valid_checksums_never_panic() {
             let start = (bytes.len() / SECTOR_LEN) as u64;
             let mut encoder = batch::Encoder::default();
             encoder.begin(&description);
-            bytes.extend(encoder.finish(1, start, number(&mut rng).max(at), b"abc", start * 2).1);
+            bytes.extend(encoder.finish(1, start, number(&mut rng).max(at), &["abc".into()], start * 2).1);
         }
         file(&disk, 1, &bytes);
         if let Ok((_, recovery)) = open_with(&disk, 8 << 10) {

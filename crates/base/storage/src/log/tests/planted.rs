@@ -13,7 +13,7 @@ fn open(disk: &SimDisk, planted: Option<Planted>) -> (Log<SimDisk>, Recovery) {
 }
 
 fn put(slot: u64) -> LogOp {
-    LogOp::Put(Slot(slot), Bytes::from(slot.to_string()))
+    LogOp::Put(Slot(slot), Bytes::from(slot.to_string()).into())
 }
 
 /// Writes three synced batches, each with a meta record of its slot.
@@ -118,7 +118,7 @@ fn small(planted: Option<Planted>) -> LogOptions {
 }
 
 fn large(slot: u64) -> LogOp {
-    LogOp::Put(Slot(slot), Bytes::from(vec![slot as u8; 900]))
+    LogOp::Put(Slot(slot), Bytes::from(vec![slot as u8; 900]).into())
 }
 
 /// Appends records in batches of their own until the disk fails, and returns how many were confirmed.
@@ -176,7 +176,7 @@ fn without_the_chain_a_stale_batch_counts() {
             let disk = SimDisk::default();
             let (mut log, _) = open(&disk, None);
             for (slot, record) in (1..).zip(["same", record, "after"]) {
-                log.append(&[LogOp::Put(Slot(slot), Bytes::from_static(record.as_bytes()))]).unwrap();
+                log.append(&[LogOp::Put(Slot(slot), Bytes::from_static(record.as_bytes()).into())]).unwrap();
                 log.sync().unwrap();
             }
             disk
@@ -197,7 +197,7 @@ fn a_torn_batch_that_is_not_erased_is_damage_to_the_next_reader() {
         (0..40).all(|seed| {
             let disk = SimDisk::default();
             let (mut log, _) = open(&disk, planted);
-            log.append(&[LogOp::Put(Slot(1), Bytes::from(vec![7; 4000]))]).unwrap();
+            log.append(&[LogOp::Put(Slot(1), Bytes::from(vec![7; 4000]).into())]).unwrap();
             disk.set_plan(Plan::once(seed, disk.effects() + 1, DiskFault::Torn));
             log.sync().unwrap_err();
             disk.crash(&mut Rng::new(seed));

@@ -82,7 +82,7 @@ fn a_lost_write_is_found_while_the_cache_still_hides_it() {
         let disk = SimDisk::default();
         let (mut log, _) = open_with(&disk, SEGMENT_BYTES).unwrap();
         disk.set_plan(Plan::once(1, disk.effects() + 1, fault));
-        log.append(&[LogOp::Put(Slot(1), Bytes::from(vec![7; 3000]))]).unwrap();
+        log.append(&[LogOp::Put(Slot(1), Bytes::from(vec![7; 3000]).into())]).unwrap();
         log.sync().unwrap();
         assert_eq!(log.read(Slot(1), Slot(1), 0).unwrap(), [vec![7; 3000]], "{fault}: the cache hides it");
         let (_, damage) = scrub(&log, 1000);
@@ -107,7 +107,7 @@ fn what_was_told_when_the_log_was_opened_is_not_told_again() {
         let Ok((mut log, recovery)) = open_with(&disk, SEGMENT_BYTES) else { continue };
         assert_eq!(scrub(&log, 4096).1, [], "seed {seed}: {:?}", recovery.report);
         // What is written now stands behind it, and is judged as anything else.
-        log.append(&[LogOp::Put(log.last().next(), Bytes::from_static(b"new"))]).unwrap();
+        log.append(&[LogOp::Put(log.last().next(), Bytes::from_static(b"new").into())]).unwrap();
         log.sync().unwrap();
         assert_eq!(scrub(&log, 4096).1, [], "seed {seed}: {:?}", recovery.report);
     }
