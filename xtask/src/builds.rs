@@ -87,16 +87,16 @@ impl Build {
         if self == Build::Aarch64 { platforms::AARCH64_NEEDS } else { &[] }
     }
 
-    /// Builds it. Only [`Build::Tests`] takes `packages`, which are Cargo's flags that select some.
+    /// Builds it. Only [`Build::Tests`] takes `test_arguments`, with which Cargo would run the tests.
     ///
     /// # Errors
     /// The build fails.
-    pub fn make(self, packages: &[String]) -> anyhow::Result<()> {
+    pub fn make(self, test_arguments: &[String]) -> anyhow::Result<()> {
         match self {
             Build::Development => Profile::Development.build(&[ALTHING.file, E2E.file]),
             Build::Tests => {
-                let packages: Vec<&str> = packages.iter().map(String::as_str).collect();
-                command::cargo(&[&["test", "--no-run"], &packages[..]].concat())
+                let arguments: Vec<&str> = test_arguments.iter().map(String::as_str).collect();
+                command::cargo(&[&arguments[..], &["--no-run"]].concat())
             }
             Build::Harness(file) => Profile::Development.build(&[file]),
             Build::Shop => command::cargo(&[
@@ -131,15 +131,12 @@ impl Program {
 
     /// The program that a word such as `$e2e` stands for in the table of checks.
     pub fn named(word: &str) -> Option<Program> {
-        let released = |commit| Some(Program { build: Build::Released(commit), file: "althing" });
         match word.strip_prefix('$')? {
             "release" => Some(RELEASE),
             "recordings" => Some(RECORDINGS),
             "recordings-aarch64" => Some(Program { build: Build::Aarch64, ..RECORDINGS }),
             "althing-aarch64" => Some(Program { build: Build::Aarch64, ..ALTHING }),
-            "first" => released(released::FIRST),
-            "previous" => released(released::PREVIOUS),
-            "latest" => released(released::LATEST),
+            "latest" => Some(Program { build: Build::Released(released::LATEST), file: "althing" }),
             file => {
                 [ALTHING, E2E, BENCH, NEMESIS, SIM, BUGBANK, KNOWN_SEEDS, EXPLOREBANK, SIM_CLUSTER, TRAINING]
                     .into_iter()

@@ -9,6 +9,7 @@
 mod audit;
 mod change;
 pub mod code;
+mod directed;
 mod failure;
 pub mod history;
 mod jobs;

@@ -1,7 +1,7 @@
 //! `cargo xtask evidence`: runs other projects' suites, the campaigns and the benchmarks on one build.
 //!
 //! ```text
-//!   a part ──▶ reliability/evidence.json: its last result ──┬─▶ <!-- evidence: NAME --> … <!-- end --> in the manual
+//!   a part ──▶ reliability/results.json: its last result ───┬─▶ <!-- evidence: NAME --> … <!-- end --> in the manual
 //!      └─────▶ reliability/ledger.jsonl, for a campaign ────┘
 //! ```
 //!
@@ -58,7 +58,7 @@ pub struct EvidenceArgs {
     /// Build nothing, and take althing, althing-plain, e2e, sim-cluster, nemesis, bench and stock-client from here, as far as they are needed
     #[arg(long, value_name = "DIR")]
     programs: Option<PathBuf>,
-    /// The commit that the given althing was built from; for the parts `cluster` and `marks/…`, the given sim-cluster
+    /// The commit that the given althing was built from; for the parts `cluster` and `cluster/marks`, the given sim-cluster
     #[arg(long, requires = "built")]
     commit: Option<String>,
     /// The longest that a campaign runs. In `sim`, each protocol is a campaign of five minutes or less
@@ -335,7 +335,8 @@ mod tests {
     #[test]
     fn every_saved_result_has_a_row() {
         for name in Results::load().unwrap().0.keys() {
-            assert!(Part::all().any(|part| part.name() == name), "{name}");
+            let is_row = TABLE.iter().any(|row| row.name == name);
+            assert!(is_row || Part::all().any(|part| part.name() == name), "{name}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Builds of the released versions, from this repository's history.
+//! The build of a release, from this repository's history.
 
 use std::fs;
 use std::path::PathBuf;
@@ -7,12 +7,6 @@ use std::process::Command;
 use anyhow::Context;
 
 use crate::command::{cargo_program, run, target_dir};
-
-/// The first release, which serves only etcd.
-pub const FIRST: &str = "d6473f4";
-
-/// The release before the latest, 0.7.0.
-pub const PREVIOUS: &str = "856c4570";
 
 /// The latest release, 0.8.0.
 pub const LATEST: &str = "5a18c4f8";

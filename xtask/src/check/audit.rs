@@ -71,8 +71,25 @@ fn ignored_tests_without_a_row(files: &[String]) -> anyhow::Result<Vec<String>> 
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
     use crate::check::row::gate;
+
+    #[test]
+    fn the_two_aliases_for_tests_divide_the_workspace_at_the_folder_of_the_product() {
+        let config = fs::read_to_string(root().join(".cargo/config.toml")).unwrap();
+        let named = |flag| {
+            let words = config.split([' ', '"']).filter_map(|word| word.strip_prefix(flag));
+            words.map(str::to_owned).collect::<BTreeSet<_>>()
+        };
+        let (crates, files) = (workspace::crates().unwrap(), workspace::files().unwrap());
+        let outside = files.iter().filter(|file| !file.starts_with("crates/"));
+        let harnesses: BTreeSet<_> =
+            outside.filter_map(|file| Some(workspace::owner(&crates, file)?.name.clone())).collect();
+        assert_eq!(named("--exclude="), harnesses);
+        assert_eq!(named("--package="), harnesses);
+    }
 
     #[test]
     fn a_row_may_name_only_what_exists() {

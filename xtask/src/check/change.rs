@@ -79,16 +79,22 @@ impl Change {
         self.files.iter().any(|file| guard.covers(file, &self.crates))
     }
 
-    /// Cargo's flags for the changed crates, their users, and the crates whose tests read a changed file.
-    pub fn packages(&self) -> Option<Vec<String>> {
+    /// Cargo's arguments that test the changed crates, their users, and the crates whose tests read a changed file.
+    pub fn tests(&self) -> Option<Vec<String>> {
         let mut names = workspace::with_users(&self.workspace, self.crates.clone());
         names.extend(
             READ_BY_TESTS.iter().filter(|(path, _)| self.touches(path)).map(|(_, name)| (*name).to_owned()),
         );
-        if names.len() == self.workspace.len() {
-            return Some(vec!["--workspace".to_owned()]);
+        if names.is_empty() {
+            return None;
         }
-        (!names.is_empty()).then(|| names.iter().map(|name| format!("--package={name}")).collect())
+        let mut arguments = vec!["test".to_owned(), "--no-fail-fast".to_owned()];
+        if names.len() == self.workspace.len() {
+            arguments.push("--workspace".to_owned());
+        } else {
+            arguments.extend(names.iter().map(|name| format!("--package={name}")));
+        }
+        Some(arguments)
     }
 
     /// The arguments of `e2e runbooks` for the changed pages.
@@ -158,7 +164,7 @@ mod tests {
     fn a_front_end_selects_only_its_own_quick_suites() {
         let rows = selected("crates/frontends/memcached-port/src/lib.rs");
         assert!(rows.contains_key("memcached/smoke"), "{rows:?}");
-        for name in ["memcached/all", "zookeeper/smoke", "seeds/short"] {
+        for name in ["memcached/generated", "zookeeper/smoke", "seeds/short"] {
             assert!(!rows.contains_key(name), "{rows:?}");
         }
     }
@@ -181,7 +187,7 @@ mod tests {
 
     #[test]
     fn a_shared_file_selects_the_crates_that_share_it() {
-        assert_eq!(selected("Cargo.lock")["tests"], "--workspace");
+        assert_eq!(selected("Cargo.lock")["tests"], "test --no-fail-fast --workspace");
         assert!(selected("crates/algorithms/planted.rs")["tests"].contains("=swim"));
     }
 }

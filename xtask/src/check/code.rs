@@ -117,8 +117,7 @@ mod tests {
             Code::of(files).unwrap().fingerprint(&row)
         };
         let unchanged = fingerprint("README.md");
-        for unguarded in
-            ["crates/consensus/zab/src/lib.rs", "ops/helm-notes.txt", "reliability/evidence.json"]
+        for unguarded in ["crates/consensus/zab/src/lib.rs", "ops/helm-notes.txt", "reliability/results.json"]
         {
             assert_eq!(fingerprint(unguarded), unchanged, "{unguarded}");
         }

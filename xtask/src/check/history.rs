@@ -1,33 +1,16 @@
-//! The last result of each row of the full tier. It is committed, so that a row that fails, or that nobody runs, is noticed.
-
-use std::collections::BTreeMap;
-use std::fs;
-
-use anyhow::Context;
-use serde::{Deserialize, Serialize};
+//! Which rows of the full tier have passed on this code, by the saved results.
 
 use super::code::Code;
 use super::results::{Entry, Verdict};
 use super::row::{Row, Tier};
 use super::table::TABLE;
-use crate::command::{self, root};
-
-const FILE: &str = "reliability/full-tier.json";
+use crate::command;
+use crate::evidence::results::{Outcome, Record, Results};
 
 /// The saved runs, and the code that they are compared with.
 pub struct History {
-    runs: BTreeMap<String, Run>,
+    results: Results,
     code: Code,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Run {
-    #[serde(rename = "passed")]
-    has_passed: bool,
-    /// The fingerprint of what its row guards.
-    code: String,
-    date: String,
-    seconds: u64,
 }
 
 /// Why a row needs a run. The most urgent comes first.
@@ -45,9 +28,7 @@ impl History {
     /// # Errors
     /// The file cannot be read.
     pub fn load(code: Code) -> anyhow::Result<History> {
-        let read = || anyhow::Ok(serde_json::from_slice(&fs::read(root().join(FILE))?)?);
-        let runs = read().with_context(|| format!("cannot read {FILE}"))?;
-        Ok(History { runs, code })
+        Ok(History { results: Results::load()?, code })
     }
 
     /// Saves the result of a whole row of the full tier, and ignores any other.
@@ -63,11 +44,21 @@ impl History {
             Verdict::Failed => false,
             Verdict::NotRun(_) => return Ok(()),
         };
-        let code = self.code.fingerprint(row);
-        let run = Run { has_passed, code, date: command::today()?, seconds: entry.seconds };
-        self.runs.insert(entry.name.clone(), run);
-        self.runs.retain(|name, _| rows().any(|row| row.name == name));
-        command::replace_file(&root().join(FILE), &(serde_json::to_string_pretty(&self.runs)? + "\n"))
+        if has_passed && self.staleness(row).is_none() {
+            // The saved pass may be of the evidence, whose figures and build this run lacks.
+            return Ok(());
+        }
+        let record = Record {
+            code: Some(self.code.fingerprint(row)),
+            date: command::today()?,
+            cores: std::thread::available_parallelism()?.get(),
+            outcome: Outcome { has_passed, ..Outcome::default() },
+            ..Record::default()
+        };
+        Results::save(row.name, record)?;
+        self.results = Results::load()?;
+        // The pages on maturity show some of these rows.
+        crate::evidence::pages::write()
     }
 
     /// The stalest rows whose declared times fit into `seconds`.
@@ -107,10 +98,10 @@ impl History {
     }
 
     fn staleness(&self, row: &Row) -> Option<Staleness<'_>> {
-        match self.runs.get(row.name) {
+        match self.results.0.get(row.name) {
             None => Some(Staleness::NeverRun),
-            Some(run) if !run.has_passed => Some(Staleness::Failed),
-            Some(run) if run.code == self.code.fingerprint(row) => None,
+            Some(run) if !run.outcome.has_passed => Some(Staleness::Failed),
+            Some(run) if run.code == Some(self.code.fingerprint(row)) => None,
             Some(run) => Some(Staleness::CodeChanged { passed_on: &run.date }),
         }
     }
@@ -122,22 +113,30 @@ fn rows() -> impl Iterator<Item = &'static Row> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
 
     #[test]
     fn failures_come_first_then_rows_that_never_ran_then_the_oldest_results() {
         let code = Code::of(Vec::new()).unwrap();
-        let passed =
-            |row| Run { has_passed: true, code: code.fingerprint(row), date: String::new(), seconds: 1 };
+        let passed = |row| Record {
+            code: Some(code.fingerprint(row)),
+            outcome: Outcome { has_passed: true, ..Outcome::default() },
+            ..Record::default()
+        };
         let mut runs: BTreeMap<_, _> = rows().map(|row| (row.name.to_owned(), passed(row))).collect();
         let [newer, older, never, failed] = [0, 1, 2, 3].map(|at| rows().nth(at).unwrap());
         let expired =
-            |row, date: &str| Run { code: "other".to_owned(), date: date.to_owned(), ..passed(row) };
+            |row, date: &str| Record { code: Some("other".to_owned()), date: date.to_owned(), ..passed(row) };
         runs.insert(newer.name.to_owned(), expired(newer, "2026-02-01"));
         runs.insert(older.name.to_owned(), expired(older, "2026-01-01"));
         runs.remove(never.name);
-        runs.insert(failed.name.to_owned(), Run { has_passed: false, ..expired(failed, "2026-03-01") });
-        let history = History { runs, code };
+        runs.insert(
+            failed.name.to_owned(),
+            Record { outcome: Outcome::default(), ..expired(failed, "2026-03-01") },
+        );
+        let history = History { results: Results(runs), code };
 
         let names = |seconds| Vec::from_iter(history.stalest(seconds).iter().map(|row| row.name));
         assert_eq!(names(u64::MAX), [failed.name, never.name, older.name, newer.name]);

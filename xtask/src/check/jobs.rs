@@ -67,7 +67,7 @@ pub fn plan_on_given(selection: Vec<Selected>, dir: &Path) -> anyhow::Result<Vec
     for selected in &selection {
         let row = selected.row;
         let builds = selected.builds();
-        let compiles = row.commands().any(|command| command.starts_with("cargo "));
+        let compiles = row.commands().any(|command| command.starts_with("cargo"));
         let is_given = !builds.is_empty() && builds.into_iter().all(Build::can_be_given);
         ensure!(
             is_given && !compiles,
@@ -207,7 +207,7 @@ mod tests {
         std::fs::write(dir.path().join("e2e"), "").unwrap();
         let plan = |name: &str| plan_on_given(named(&[name.to_owned()]).unwrap(), dir.path());
         assert_eq!(plan("members").unwrap().len(), 1);
-        for name in ["limits/redis", "seeds/eventual", "lint/shell", "cluster/mirror"] {
+        for name in ["limits/redis", "seeds/eventual", "lint/shell", "cluster/marks"] {
             assert!(plan(name).is_err(), "{name}");
         }
     }

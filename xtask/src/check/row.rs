@@ -119,6 +119,10 @@ impl Row {
         self
     }
 
+    pub fn runs_each(self, commands: impl Iterator<Item = &'static str>) -> Row {
+        commands.fold(self, Row::runs)
+    }
+
     pub fn calls(mut self, function: fn() -> anyhow::Result<()>) -> Row {
         self.steps.push(Step::Function(function));
         self
@@ -175,7 +179,11 @@ impl Row {
 
     /// The arguments of each of its calls of `e2e`.
     pub fn suites(&self) -> impl Iterator<Item = &'static str> {
-        self.commands().filter_map(|command| command.strip_prefix("$e2e "))
+        self.steps.iter().filter_map(|step| match step {
+            Step::Command(command) => command.strip_prefix("$e2e "),
+            Step::Evidence(Method::Suite(suite)) => suite.e2e_arguments(),
+            Step::Function(_) | Step::WithServer(_) | Step::Evidence(_) => None,
+        })
     }
 
     /// Its own guards, and the sources of its suites.

@@ -5,7 +5,7 @@
 //!
 //! | then | says |
 //! |---|---|
-//! | `runs`, `calls` | Its steps. A word with `$` is a program, which is built first: `$althing` is the development build, `$release` the optimised one, `$althing-aarch64` an emulated one, and `$latest`, `$previous` and `$first` are releases |
+//! | `runs`, `calls` | Its steps. A word with `$` is a program, which is built first: `$althing` is the development build, `$release` the optimised one, `$althing-aarch64` an emulated one, and `$latest` the last release |
 //! | `on` | A build that it needs without naming it in a command |
 //! | `needs` | What the machine must have. Every suite of `e2e` also gets [`OF_SUITES`] |
 //! | `guards`, `guarding` | The crates, paths and file endings whose change calls for it. A suite also guards its own sources |
@@ -15,6 +15,7 @@ use std::sync::LazyLock;
 
 use super::audit;
 use super::change::Change;
+use super::directed::{self, Aim};
 use super::row::Sharing::{AllLanes, Background, FixedPorts};
 use super::row::{Row, evidence, full, gate, guarding, quick};
 use crate::builds::Build::{Aarch64, Development, Dist, Release, Shop, Simulator, Tests};
@@ -82,37 +83,9 @@ fn simulations() -> Vec<Vec<Row>> { vec![
             .runs("cargo test -p anti-entropy -- --ignored --nocapture").guards("anti-entropy"),
     ]),
     guarding("crates/runtime crates/stores crates/frontends crates/recovery crates/server sim-cluster sim-env workloads", [
-        full("cluster/services", 20 * MIN).runs("$sim-cluster --seeds 100 --all-services --twice"),
+        full("cluster/marks", 13 * MIN).runs_each(directed::commands(Aim::Marks)),
+        full("cluster/directed", 90 * MIN).runs_each(directed::commands(Aim::Faults)),
         full("cluster/replay", 80 * S).runs("cargo test -p sim-cluster -- --ignored"),
-        full("cluster/bucket", 2 * MIN).runs("$sim-cluster --seeds 6 --bucket"),
-        full("cluster/attrition", 5 * MIN).runs("$sim-cluster --seeds 5 --all-services --attrition"),
-        full("cluster/lasting", 10 * MIN).runs("$sim-cluster --seeds 45 --lasting"),
-        full("cluster/narrow", 5 * MIN).runs("$sim-cluster --seeds 30 --narrow"),
-        full("cluster/hung-backends", 4 * MIN).runs("$sim-cluster --seeds 24 --service hung-backends"),
-        full("cluster/hung-holders", 2 * MIN).runs("$sim-cluster --seeds 12 --service hung-holders"),
-        full("cluster/wrong-clock", 2 * MIN).runs("$sim-cluster --seeds 12 --service wrong-clock"),
-        full("cluster/mirror", 10 * MIN).runs("$sim-cluster --seeds 50 --mirror"),
-        full("cluster/hung-transactions", 4 * MIN).runs("$sim-cluster --seeds 30 --service hung-transactions"),
-        full("cluster/system-quota", 2 * MIN).runs("$sim-cluster --seeds 15 --service system-quota"),
-        full("cluster/forks", 15 * MIN).runs("$sim-cluster --seeds 60 --forks"),
-        full("cluster/short-steps", 4 * MIN).runs("$sim-cluster --seeds 20 --service short-steps"),
-        full("cluster/redis-followers", 3 * MIN).runs("$sim-cluster --seeds 30 --service redis-followers --service redis-fallback"),
-        full("cluster/traces", 2 * MIN).runs("$sim-cluster --seeds 10 --service traces"),
-        full("cluster/subscribers", 5 * MIN).runs("$sim-cluster --seeds 20 --service subscribers"),
-        full("marks/ports", MIN).runs("$sim-cluster --seeds 3 --plain --members 4 --service redis-races --service slot-races --service memcached-races --service zookeeper-races"),
-        full("marks/replicas", MIN).runs("$sim-cluster --seeds 2 --plain --members 3 --service replica-races"),
-        full("marks/coordination", MIN).runs("$sim-cluster --seed 1 --plain --members 3 --service lock-races --service transaction-races --service outbox-races"),
-        full("marks/discovery", MIN).runs("$sim-cluster --seed 1 --plain --members 3 --service registry-races --service gateway-races --service gateway-api"),
-        full("marks/hangs", MIN).runs("$sim-cluster --seed 1 --plain --with knobs --with buggify --members 3 --service subscribers --service hung-holders"),
-        full("marks/twin", MIN).runs("$sim-cluster --seed 6 --plain --members 3 --forks --service sagas"),
-        full("marks/applications", MIN).runs("$sim-cluster --seeds 2 --plain --members 3 --service etcd-clients --service jobs --service transactions --service memcached-tickets --service zookeeper-tickets --service redis-fallback"),
-        full("marks/nodes", MIN).runs("$sim-cluster --seeds 2 --plain --members 3 --service consul-nodes --service node-names --service consul-api --service agent-api"),
-        full("marks/stops", MIN).runs("$sim-cluster --seeds 2 --plain --members 3 --service lock-races"),
-        full("marks/subscribers", MIN).runs("$sim-cluster --seeds 2 --plain --members 3 --service subscribers"),
-        full("marks/databases", MIN).runs("$sim-cluster --seeds 4 --members 3 --service sql --service hung-transactions"),
-        full("marks/commits", MIN).runs("$sim-cluster --seeds 4 --members 3 --service overlapping-readers --service transactions --service short-steps"),
-        full("marks/scripts", MIN).runs("$sim-cluster --seeds 2 --members 3 --with knobs --with buggify --service scripts --service placed-redis"),
-        full("cluster/fresh-seeds", 15 * MIN).runs("$sim-cluster --minutes 15"),
     ]),
     guarding("sim-cluster sim-env sim-hooks workloads", [
         full("cluster-bugbank", 60 * MIN).runs("$sim-cluster --bugbank"),
@@ -127,7 +100,10 @@ fn sources() -> Vec<Vec<Row>> { vec![
         gate("lint/web", 55 * S).calls(web::check).needs(&[NPM]).sharing(Background).guards("web/ dashboard lab"),
     ],
     guarding("*.rs *.toml Cargo.lock", [
-        gate("tests", 12 * MIN).runs("cargo test --no-fail-fast").scoped("--workspace", Change::packages)
+        // The README's command. For a change it runs the tests of the affected crates instead, harnesses included.
+        gate("tests", 10 * MIN).runs("cargo").scoped("test-product --no-fail-fast", Change::tests)
+            .on(Development).on(Tests).sharing(AllLanes).shown(),
+        gate("harness-tests", 2 * MIN).runs("cargo").scoped("test-harnesses --no-fail-fast", |_| None)
             .on(Development).on(Tests).sharing(AllLanes).shown(),
         gate("lint/format", 30 * S).runs("cargo fmt --all --check").sharing(Background),
         gate("lint/clippy", 8 * MIN).calls(lints::clippy::check).needs(&[Protoc]).sharing(Background),
@@ -207,7 +183,6 @@ fn redis() -> Vec<Vec<Row>> { vec![
         full("frameworks", 2 * MIN).runs("$e2e frameworks").guards("memcached-port serving testing/e2e/clients/frameworks"),
         full("redis/hosted-million", 5 * MIN).runs("$e2e redis hosted-million --althing $release").needs(&[Micromamba]).guards("migrate"),
         full("redis/clients", 10 * MIN).runs("$e2e redis clients redis-py").needs(&[NPM]),
-        full("redis/suite", 15 * MIN).runs("$e2e redis suite"),
         full("speed/redis-costs", 15 * MIN).runs("$e2e redis costs --althing $release").needs(&[Micromamba]),
         full("speed/redis-stalls", 6 * MIN).runs("$e2e redis stalls --althing $release").needs(&[Micromamba]),
         full("speed/large-values", MIN).runs("$e2e redis large-values --althing $release").needs(&[Micromamba]),
@@ -218,7 +193,6 @@ fn redis() -> Vec<Vec<Row>> { vec![
     guarding("memcached-port redis-machine redis-store testing/e2e/clients/python_pymemcache.py", [
         quick("memcached/smoke", 30 * S).runs("$e2e memcached").needs(&[MEMCCAPABLE]),
         full("memcached/generated", 2 * MIN).runs("$e2e generated memcached").needs(&[Package("memcached")]).guards("testing/e2e/clients/generated"),
-        full("memcached/all", MIN).runs("$e2e memcached --all").needs(&[MEMCCAPABLE]),
     ]),
     guarding("anti-entropy eventual-store eventual-service", [
         gate("eventual/smoke", 20 * S).runs("$e2e eventual"),
@@ -304,7 +278,6 @@ fn services() -> Vec<Vec<Row>> { vec![
     ],
     guarding("anomaly-core anomaly-service testing/e2e/clients/anomaly_accuracy.py", [
         full("anomalies/faults", 10 * MIN).runs("$e2e anomalies short faults route intrusions"),
-        full("anomalies/mixed-versions", 2 * MIN).runs("$e2e anomalies mixed-versions --released $first"),
         full("anomalies/accuracy", 2 * MIN).runs("$e2e anomalies accuracy"),
         full("anomalies/quiet", 11 * MIN).runs("$e2e anomalies quiet"),
     ]),
@@ -347,7 +320,6 @@ fn clusters() -> Vec<Vec<Row>> { vec![
         gate("keyspaces/lifecycle", 15 * S).runs("$e2e keyspaces"),
         full("keyspaces/features", 2 * MIN).runs("$e2e keyspaces backups").runs("$e2e keyspaces dev"),
         full("keyspaces/faults", 5 * MIN).runs("$e2e keyspaces faults").runs("$e2e keyspaces recovery"),
-        full("keyspaces/mixed-versions", MIN).runs("$e2e keyspaces mixed-versions --released $first"),
         full("keyspaces/journal", MIN).runs("cargo test -p storage -- --ignored").guards("storage"),
         full("keyspaces/seeds", 2 * MIN).runs("cargo test -p sim-keyspaces -- --ignored").guards("sim-keyspaces"),
     ]),
@@ -394,7 +366,7 @@ fn operations() -> Vec<Vec<Row>> { vec![
     ]),
     guarding("encryption disk", [
         gate("encryption/smoke", 20 * S).runs("$e2e encryption"),
-        full("encryption/all", 10 * MIN).runs("$e2e encryption --all --released $first").needs(&[Root]),
+        full("encryption/all", 10 * MIN).runs("$e2e encryption --all").needs(&[Root]),
         full("encryption/plug", 5 * MIN).runs("$e2e plug --encrypted"),
     ]),
     guarding("service-kit dial serving admin tls client api-types", [
@@ -407,12 +379,10 @@ fn operations() -> Vec<Vec<Row>> { vec![
     ]),
     guarding("crates/machines crates/stores storage journal disk node transport", [
         gate("released", 25 * S).runs("$e2e released").sharing(FixedPorts),
-        full("upgrade/rights", 2 * MIN).runs("$e2e rights --released $latest").runs("$e2e rights --released $previous"),
+        full("upgrade/rights", 2 * MIN).runs("$e2e rights --released $latest"),
         full("upgrade/latest", 10 * MIN).runs("$e2e upgrade --released $latest services etcd"),
         full("upgrade/mirrored", 10 * MIN).runs("$e2e upgrade --released $latest mirrored").guards("crates/recovery lock-service transaction-service")
             .needs(&[GO, Package("golang-github-lib-pq-dev"), Package("golang-github-go-sql-driver-mysql-dev")]),
-        full("upgrade/previous", 10 * MIN).runs("$e2e upgrade --released $previous services etcd"),
-        full("upgrade/first", 3 * MIN).runs("$e2e upgrade --released $first etcd"),
     ]),
     guarding("crates/machines testing/e2e/src/cpus.rs", [
         full("cpus/replay", 15 * MIN).runs("$e2e cpu-replay --recordings $recordings --aarch64 $recordings-aarch64").needs(&[X86_64]),

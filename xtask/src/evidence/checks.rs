@@ -1,6 +1,7 @@
 //! Runs an ordinary row of the table of checks on the programs of the evidence.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
@@ -31,20 +32,23 @@ struct ClientRow {
 /// The program that drives a row's check; `None` if this one does.
 ///
 /// # Panics
-/// As [`command_of`].
+/// As [`commands_of`].
 pub fn driver_of(row: &Row) -> Option<Program> {
-    (!matches!(row.steps[..], [Step::WithServer(_)])).then(|| command_of(row).0)
+    (!matches!(row.steps[..], [Step::WithServer(_)])).then(|| commands_of(row).0)
 }
 
-/// The program of a row's only command, and its arguments without the server.
+/// The program of a row's commands, and the arguments of each without the server.
 ///
 /// # Panics
 /// The row does anything else. A test tries all rows that are recorded.
-fn command_of(row: &Row) -> (Program, &'static str) {
+fn commands_of(row: &Row) -> (Program, Vec<&'static str>) {
+    let simulations: Vec<_> = row.commands().filter_map(|line| line.strip_prefix("$sim-cluster ")).collect();
+    if simulations.len() == row.steps.len() {
+        return (Program::SimCluster, simulations);
+    }
     let [Step::Command(line)] = row.steps[..] else { panic!("{} must have one command", row.name) };
-    match line.trim_end_matches(" --althing $release").split_once(' ') {
-        Some(("$e2e", arguments)) if !arguments.contains('$') => (Program::E2e, arguments),
-        Some(("$sim-cluster", arguments)) => (Program::SimCluster, arguments),
+    match line.trim_end_matches(" --althing $release").strip_prefix("$e2e ") {
+        Some(arguments) if !arguments.contains('$') => (Program::E2e, vec![arguments]),
         _ => panic!("{} needs a program that the evidence does not have", row.name),
     }
 }
@@ -56,15 +60,12 @@ pub(super) fn run(row: &Row, programs: &Programs) -> anyhow::Result<Outcome> {
         check(programs.path(Program::Althing))?;
         return Ok(Outcome { has_passed: true, ..Outcome::default() });
     }
-    let (program, arguments) = command_of(row);
-    let mut command = Command::new(programs.path(program));
-    command.args(arguments.split_whitespace());
+    let (program, commands) = commands_of(row);
     if program == Program::SimCluster {
-        command.arg("--json");
-        let finished = command::tee(command)?;
-        let coverage = Coverage::read(&finished.output).context("sim-cluster printed no summary")?;
-        return Ok(Outcome { has_passed: finished.status.success(), coverage, ..Outcome::default() });
+        return simulate(programs.path(program), &commands);
     }
+    let mut command = Command::new(programs.path(program));
+    command.args(commands.iter().flat_map(|arguments| arguments.split_whitespace()));
     command.arg("--althing").arg(programs.path(Program::Althing));
     if row.name == CLIENT_FAULTS {
         return client_faults(command);
@@ -72,6 +73,19 @@ pub(super) fn run(row: &Row, programs: &Programs) -> anyhow::Result<Outcome> {
     let finished = command::tee(command)?;
     let figures = useful_work(&finished.output);
     Ok(Outcome { has_passed: finished.status.success(), figures, ..Outcome::default() })
+}
+
+/// Adds up what the runs have reached. One that fails does not stop the others.
+fn simulate(sim_cluster: &Path, commands: &[&str]) -> anyhow::Result<Outcome> {
+    let mut outcome = Outcome { has_passed: true, ..Outcome::default() };
+    for arguments in commands {
+        let mut command = Command::new(sim_cluster);
+        command.args(arguments.split_whitespace()).arg("--json");
+        let finished = command::tee(command)?;
+        outcome.coverage.add(&Coverage::read(&finished.output).context("sim-cluster printed no summary")?);
+        outcome.has_passed &= finished.status.success();
+    }
+    Ok(outcome)
 }
 
 /// The lowest share of useful work that a check of overload has printed. Other checks print none.

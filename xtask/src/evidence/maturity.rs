@@ -78,7 +78,7 @@ pub fn workloads() -> BTreeSet<&'static str> {
 fn rows() -> impl Iterator<Item = &'static str> {
     let of_services =
         SERVICES.iter().flat_map(|it| it.comparisons.iter().chain(it.limits).chain(it.browser_tests));
-    of_services.chain(DIRECTED_RUNS).copied().chain([CLIENT_FAULTS])
+    of_services.copied().chain([DIRECTED_RUNS, CLIENT_FAULTS])
 }
 
 impl<'a> Release<'a> {
@@ -95,8 +95,7 @@ impl<'a> Release<'a> {
             release.fresh.add(&record.outcome.coverage);
             release.reached.add(&record.outcome.coverage);
         }
-        for part in DIRECTED_RUNS {
-            let Some(record) = release.record(part) else { continue };
+        if let Some(record) = release.record(DIRECTED_RUNS) {
             release.reached.add(&record.outcome.coverage);
             release.has_failing_seed |= !record.outcome.has_passed;
         }
@@ -252,8 +251,8 @@ mod tests {
             ),
             (CAMPAIGNS, "mild", json!({}), Gap::Seeds { kind: "mild", held: 0, needed: 10 }),
             (CAMPAIGNS, "marks", missed_by_driver, Gap::Marks { missed: 1, all: 3 }),
-            (DIRECTED_RUNS[0], "is_expired", json!(true), Gap::Marks { missed: 1, all: 3 }),
-            (DIRECTED_RUNS[0], "passed", json!(false), Gap::Failed("cluster simulation")),
+            (DIRECTED_RUNS, "is_expired", json!(true), Gap::Marks { missed: 1, all: 3 }),
+            (DIRECTED_RUNS, "passed", json!(false), Gap::Failed("cluster simulation")),
             ("sim", "passed", json!(false), Gap::Failed("protocol simulation")),
             ("sim", "earlier", json!({ "raft": "b" }), Gap::NotRun("protocol simulation")),
             ("nemesis", "is_expired", json!(true), Gap::NotRun("faults of real processes")),
@@ -320,7 +319,7 @@ mod tests {
 
     fn complete() -> Value {
         let mut results = json!({});
-        for part in ["compared", "large", "sim", "nemesis", CLIENT_FAULTS, CAMPAIGNS, DIRECTED_RUNS[0]] {
+        for part in ["compared", "large", "sim", "nemesis", CLIENT_FAULTS, CAMPAIGNS, DIRECTED_RUNS] {
             results[part] = json!({ "commit": "a", "date": "", "cores": 2, "passed": true });
         }
         results["large"]["figures"] = json!({ USEFUL_PERCENT: 84 });
@@ -330,10 +329,10 @@ mod tests {
         results[CAMPAIGNS]["mild"] = json!({ "own": 10 });
         results[CAMPAIGNS]["marks"] =
             json!({ "own-port: a": 2, "own-port: b": 0, "other: c": 0, "node: d": 1 });
-        results[DIRECTED_RUNS[0]]["marks"] = json!({ "own-port: a": 0, "own-port: b": 1 });
+        results[DIRECTED_RUNS]["marks"] = json!({ "own-port: a": 0, "own-port: b": 1 });
         // Directed runs make up for no fresh seed.
-        results[DIRECTED_RUNS[0]]["workloads"] = json!({ "jobs": 100 });
-        results[DIRECTED_RUNS[0]]["services"] = json!({ "own": 100 });
+        results[DIRECTED_RUNS]["workloads"] = json!({ "jobs": 100 });
+        results[DIRECTED_RUNS]["services"] = json!({ "own": 100 });
         results
     }
 

@@ -106,6 +106,13 @@ impl Suite {
     }
 
     /// Whether its result depends on the machine's speed.
+    pub fn e2e_arguments(&self) -> Option<&'static str> {
+        match self.driver {
+            Driver::E2e { arguments } => Some(arguments),
+            Driver::CheckPerf { .. } => None,
+        }
+    }
+
     pub fn is_timed(&self) -> bool {
         matches!(self.driver, Driver::CheckPerf { .. })
     }

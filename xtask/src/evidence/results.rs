@@ -1,4 +1,5 @@
-//! The last result of each part, as `reliability/evidence.json` keeps it.
+//! The last result of each long check and each part of the evidence. The file is committed, so that a row that fails, or that nobody runs,
+//! is noticed.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,22 +12,25 @@ use super::Part;
 use super::coverage::Coverage;
 use super::figures::Figures;
 use crate::check::code::Code;
+use crate::check::table::TABLE;
 use crate::command::{replace_file, root};
 
-const FILE: &str = "reliability/evidence.json";
+const FILE: &str = "reliability/results.json";
 
 /// How many digits of a commit the pages show.
 const COMMIT_DIGITS: usize = 8;
 
-/// A record for each part that has run.
+/// A record for each row that has run.
 #[derive(Default, Serialize, Deserialize)]
-pub struct Results(pub(super) BTreeMap<String, Record>);
+pub struct Results(pub BTreeMap<String, Record>);
 
-/// One run of a part.
-#[derive(Serialize, Deserialize)]
-pub(super) struct Record {
+/// One run of a row.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Record {
+    /// Empty for `cargo xtask check`, which also runs on code that is not committed.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub commit: String,
-    /// The fingerprint of the code that its row guards. Results of 0.7.0 and earlier have none.
+    /// The fingerprint of the code that its row guards. A result without one has expired.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub code: Option<String>,
     /// Whether that code has changed since. [`Results::expire`] finds out.
@@ -52,7 +56,7 @@ pub(super) struct Record {
 
 /// What a part found. The default is a failure.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Outcome {
+pub struct Outcome {
     #[serde(rename = "passed")]
     pub has_passed: bool,
     #[serde(default, skip_serializing_if = "Figures::is_empty")]
@@ -85,9 +89,10 @@ impl Results {
     }
 
     /// Replaces one part's record. It reads the file anew, because another run may have saved other parts meanwhile.
-    pub(super) fn save(part: &str, record: Record) -> anyhow::Result<()> {
+    pub fn save(part: &str, record: Record) -> anyhow::Result<()> {
         let mut results = Results::load()?;
         results.0.insert(part.to_owned(), record);
+        results.0.retain(|name, _| TABLE.iter().any(|row| row.name.trim_start_matches("evidence/") == name));
         replace_file(&root().join(FILE), &(serde_json::to_string_pretty(&results)? + "\n"))
     }
 

@@ -106,9 +106,12 @@ fn records(release: &Release<'_>) -> String {
         table += &match release.record(part) {
             None => format!("\n| `{part}` | Not run | | | |"),
             Some(record) => format!(
-                "\n| `{part}` | {} | `{}` | {} | {} |",
+                "\n| `{part}` | {} | {} | {} | {} |",
                 if record.outcome.has_passed { "Passed" } else { "**Failed**" },
-                abbreviated(&record.commit),
+                match abbreviated(&record.commit) {
+                    "" => "unknown".to_owned(),
+                    commit => format!("`{commit}`"),
+                },
                 record.build.as_deref().unwrap_or("unknown"),
                 record.date
             ),

@@ -3,22 +3,8 @@
 /// The row of the table of checks that runs every service's `clients`.
 pub const CLIENT_FAULTS: &str = "client-faults";
 
-/// Rows of the table of checks that aim `sim cluster` at what fresh seeds seldom reach.
-pub const DIRECTED_RUNS: &[&str] = &[
-    "marks/ports",
-    "marks/replicas",
-    "marks/coordination",
-    "marks/discovery",
-    "marks/hangs",
-    "marks/twin",
-    "marks/applications",
-    "marks/nodes",
-    "marks/stops",
-    "marks/subscribers",
-    "marks/databases",
-    "marks/commits",
-    "marks/scripts",
-];
+/// The row of the table of checks that aims `sim cluster` at what fresh seeds seldom reach.
+pub const DIRECTED_RUNS: &str = "cluster/marks";
 
 /// `cargo xtask check speed/overload` shows it.
 const LARGE_VALUES: &str = "While impatient clients overload a member with large values, half or more of its work can be wasted, and reads can take over a second.";
