@@ -1,4 +1,7 @@
-//! Sagas of two steps by dtm's API. In every third, the second step refuses. At the end, all members race to change one record.
+//! Sagas of two steps by dtm's API. In every third, the second step refuses. At the end, all members race to change one record,
+//! and further sagas wait in a `queue`.
+
+mod queue;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -11,6 +14,7 @@ use cluster::wait::eventually;
 use serde_json::{Value, json};
 use types::sync::lock;
 
+pub use self::queue::HELD;
 use crate::{Target, Workload, net, server};
 
 const PAUSE: Duration = Duration::from_millis(400);
@@ -45,6 +49,7 @@ impl Workload for Sagas {
         });
         let statuses = cluster.read_everywhere("default", |member| final_statuses(member, &submitted))?;
         register_everywhere(cluster.addresses("default"), service)?;
+        queue::check(cluster.addresses("default"))?;
         let calls = lock(&calls).clone();
         Ok(History { submitted, calls, statuses })
     }

@@ -10,7 +10,7 @@ impl Transaction {
         match self.trans_type {
             TransType::Saga => matches!(self.status, Status::Prepared | Status::Submitted),
             TransType::Tcc | TransType::Xa => self.status == Status::Prepared,
-            // The check-back asks the sender, which has not gone back. Without one, only the lost history knew of an abort.
+            // The check-back asks the sender, which has not gone back. Earlier releases stored messages without one.
             TransType::Msg => self.status == Status::Prepared && self.check_back.url.is_empty(),
         }
     }

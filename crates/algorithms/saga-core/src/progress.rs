@@ -2,10 +2,11 @@
 //!
 //! Invariants:
 //!   DurableFirst  a call depends only on the stored record, so any leader makes the same calls, at least once
-//!   AllOrNothing  a finished transaction has every forward call done, or every branch that may have run undone
+//!   AllOrNothing  a finished transaction has every forward call done, or every branch that may have run undone;
+//!                 a call that an operator has skipped counts as done
 //!   NoGuessing    a prepared message is delivered or dropped only on a definite answer of its sender
 
-use crate::transaction::{Callback, Millis, Status, TransType, Transaction};
+use crate::transaction::{Callback, ChangeError, Millis, Status, TransType, Transaction};
 
 /// Back-off stops doubling here, unless the transaction's own interval is longer.
 const RETRY_INTERVAL_MAX_SECONDS: u64 = 600;
@@ -80,6 +81,35 @@ impl Transaction {
         self.wakes_at().map_or(Step::Finished, Step::SleepUntil)
     }
 
+    /// Whether a call that [`Transaction::next_step`] named earlier is still to be made. A stop, a skip or a time-out may have come since.
+    pub fn is_due(&self, target: Target, now: Millis) -> bool {
+        let has_timed_out = self.rolls_back_at().is_some_and(|deadline| deadline <= now);
+        !has_timed_out && self.pending().contains(&target) && self.due_at(target) <= now
+    }
+
+    /// Counts a pending call as done without making it. `op` is dtm's name for the call. A repeat changes nothing.
+    pub fn skip(&mut self, branch_id: &str, op: &str, now: Millis) -> Result<(), ChangeError> {
+        let refused =
+            |reason: &str| ChangeError::Refused(format!("cannot skip {op} of branch {branch_id}: {reason}"));
+        let index = self.branches.iter().position(|branch| branch.id == branch_id);
+        let target = match index {
+            Some(index) if op == self.trans_type.forward_op() => Target::Forward(index),
+            Some(index) if Some(op) == self.trans_type.undo_op() => Target::Undo(index),
+            _ => return Err(refused("the transaction has no such call")),
+        };
+        if self.callback(target).is_skipped {
+            return Ok(());
+        }
+        // The operator has decided about the call that it saw. The transaction may have moved on since.
+        if !self.pending().contains(&target) {
+            return Err(refused("the transaction does not wait for that call"));
+        }
+        let callback = self.callback_mut(target);
+        callback.finish(Status::Succeed, now);
+        callback.is_skipped = true;
+        Ok(())
+    }
+
     /// When the next call or time-out is due.
     pub fn wakes_at(&self) -> Option<Millis> {
         self.pending().into_iter().map(|target| self.due_at(target)).chain(self.rolls_back_at()).min()
@@ -130,6 +160,14 @@ impl Transaction {
         targets
     }
 
+    fn callback_mut(&mut self, target: Target) -> &mut Callback {
+        match target {
+            Target::CheckBack => &mut self.check_back,
+            Target::Forward(index) => &mut self.branches[index].forward,
+            Target::Undo(index) => &mut self.branches[index].undo,
+        }
+    }
+
     fn due_at(&self, target: Target) -> Millis {
         match (&self.callback(target).retry, target) {
             (Some(retry), _) => retry.due_at,
@@ -143,7 +181,8 @@ impl Transaction {
         }
     }
 
-    fn rolls_back_at(&self) -> Option<Millis> {
+    /// When it times out, if it can in its present status.
+    pub fn rolls_back_at(&self) -> Option<Millis> {
         let may_time_out = match self.trans_type {
             TransType::Saga => self.status == Status::Submitted,
             TransType::Tcc | TransType::Xa => self.status == Status::Prepared,
@@ -185,11 +224,7 @@ impl Transaction {
     fn record(&mut self, target: Target, answer: &Answer, now: Millis) {
         let may_refuse = self.may_refuse(target);
         let interval = u64::from(self.options.retry_interval_seconds);
-        let callback = match target {
-            Target::CheckBack => &mut self.check_back,
-            Target::Forward(index) => &mut self.branches[index].forward,
-            Target::Undo(index) => &mut self.branches[index].undo,
-        };
+        let callback = self.callback_mut(target);
         match answer {
             Answer::Success => callback.finish(Status::Succeed, now),
             Answer::Failure(_) if may_refuse => callback.finish(Status::Failed, now),

@@ -148,6 +148,9 @@ pub struct Callback {
     /// Set once a call has given no final answer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry: Option<Retry>,
+    /// Whether it counts as `Succeed` only because an operator has skipped it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_skipped: bool,
 }
 
 /// The calls that gave no final answer.
@@ -237,8 +240,10 @@ impl Transaction {
     }
 
     /// Handles a `submit` of a transaction that exists. Clients send a message's delay only with the submit.
+    ///
+    /// A client repeats a submit whose answer was lost, so a transaction that has succeeded accepts it. A refusal would read as a rollback.
     pub fn submit(&mut self, trans_type: TransType, delay_seconds: u32) -> Result<(), ChangeError> {
-        self.require(trans_type, &[Status::Prepared, Status::Submitted], "submit")?;
+        self.require(trans_type, &[Status::Prepared, Status::Submitted, Status::Succeed], "submit")?;
         if self.status == Status::Prepared {
             self.status = Status::Submitted;
             self.options.delay_seconds = self.options.delay_seconds.max(delay_seconds);

@@ -36,9 +36,6 @@ pub(crate) async fn call(
     target: Target,
     parent: Option<Context>,
 ) -> Answer {
-    if transaction.callback(target).url.is_empty() {
-        return Answer::Success;
-    }
     let request = request(transaction, target);
     let parent =
         request.as_ref().ok().and_then(|request| Context::from_headers(request.headers())).or(parent);

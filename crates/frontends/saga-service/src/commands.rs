@@ -3,17 +3,21 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use api_types::saga::SkipCall;
 use etcd_machine::Compare;
-use saga_core::{Branch, Status, Transaction};
+use saga_core::{Branch, Status, TransType, Transaction};
 use secret::SecretUrl;
-use service_kit::{ApiError, Feature, Host, OutboundError, SYSTEM, Step, Store};
+use service_kit::{ApiError, Host, OutboundError, SYSTEM, Step, Store};
 use serving::{Freshness, Interruption};
+use sim_hooks::reached;
 
+use crate::admission::Admission;
 use crate::delivery::SERVICE_SCHEME;
 use crate::error::DtmError;
 use crate::parents::Parents;
 use crate::records::{self, Change, OPEN, Records, Writer};
 use crate::request::{BranchRequest, TransRequest};
+use crate::retention::Absence;
 use crate::stats::Stats;
 use crate::topics;
 
@@ -27,10 +31,11 @@ pub(crate) struct Commands<'c> {
     pub user: Option<&'c str>,
     pub stats: &'c Stats,
     pub parents: &'c Parents,
+    pub admission: &'c Admission,
     /// Whether the request has a `traceparent`.
     pub is_traced: bool,
-    /// How long a finished transaction is remembered.
-    pub retention: Duration,
+    /// How long the gid of a finished transaction is remembered.
+    pub gid_retention: Duration,
 }
 
 /// What a `prepare` or a `submit` comes to.
@@ -53,6 +58,17 @@ impl Commands<'_> {
     }
 
     pub(crate) async fn submit(&self, request: &TransRequest) -> Result<(), DtmError> {
+        match self.submit_and_wait(request).await {
+            Err(DtmError::Finished(outcome)) => request.submit_again(outcome),
+            Err(DtmError::Overloaded(refusal)) => {
+                self.admission.count_refusal(&refusal);
+                Err(refusal.into())
+            }
+            result => result,
+        }
+    }
+
+    async fn submit_and_wait(&self, request: &TransRequest) -> Result<(), DtmError> {
         let (trans_type, delay_seconds) = (request.trans_type()?, request.delay_seconds()?);
         self.create_or_change(request, Status::Submitted, &|transaction| {
             request.add_headers(transaction)?;
@@ -92,9 +108,16 @@ impl Commands<'_> {
     }
 
     pub(crate) async fn force_stop(&self, gid: &str) -> Result<(), DtmError> {
-        let (stopped, _) =
-            self.records.update(gid, Writer::Operator, &|transaction| Ok(transaction.force_stop()?)).await?;
+        let result =
+            self.records.update(gid, Writer::Operator, &|transaction| Ok(transaction.force_stop()?)).await;
+        let (stopped, _) = result.map_err(|error| self.explain(gid, error))?;
         self.stats.count_change(&stopped);
+        Ok(())
+    }
+
+    pub(crate) async fn skip(&self, SkipCall { gid, branch_id, op }: &SkipCall) -> Result<(), DtmError> {
+        self.change(gid, &|transaction| Ok(transaction.skip(branch_id, op, records::now())?)).await?;
+        reached!("an operator skips a call of a saga");
         Ok(())
     }
 
@@ -154,10 +177,11 @@ impl Commands<'_> {
         status: Status,
         change: Change<'_>,
     ) -> Result<(), DtmError> {
-        self.set_parent(request.gid()?).await;
+        let gid = request.gid()?;
+        self.set_parent(gid).await;
         // A plan cannot wait for names to resolve, so the URLs are checked ahead. A refusal counts only once the gid is known to be new.
         let mut checked = BTreeSet::new();
-        if self.records.load_local(request.gid()?)?.is_none()
+        if self.records.load_local(gid)?.is_none()
             && let Ok((transaction, _)) = self.draft(request, status)
             && self.check_all(&all_urls(&transaction)).await.is_ok()
         {
@@ -165,8 +189,8 @@ impl Commands<'_> {
         }
         loop {
             let plan = |_: &Store| self.plan(request, status, change, &checked);
-            let result = self.records.0.step(records::key(request.gid()?), plan).await;
-            match result.map_err(|error| self.explain(error))?.1 {
+            let result = self.records.0.step(records::key(gid), plan).await;
+            match result.map_err(|error| self.explain(gid, error))?.1 {
                 Planned::Stored => return Ok(()),
                 Planned::Changed(transaction) => {
                     self.stats.count_change(&transaction);
@@ -187,7 +211,8 @@ impl Commands<'_> {
         change: Change<'_>,
         checked: &BTreeSet<SecretUrl>,
     ) -> Result<Step<Planned>, DtmError> {
-        match self.records.plan_update(request.gid()?, Writer::Client, change) {
+        let gid = request.gid()?;
+        match self.records.plan_update(gid, Writer::Client, change) {
             Ok((transaction, Some(write))) => {
                 return Ok(Step::Write(write, Planned::Changed(transaction.into())));
             }
@@ -195,20 +220,31 @@ impl Commands<'_> {
             Err(DtmError::UnknownGid) => {}
             Err(error) => return Err(error),
         }
+        let same_history = self.records.same_history()?;
+        match self.records.absence(self.host, gid, self.gid_retention)? {
+            Absence::Forgotten => return Err(DtmError::Forgotten),
+            Absence::Lost => return Err(DtmError::MayBeLost),
+            // A client's own gid cannot be told from a new one, and new work must go on after a fork.
+            Absence::Unused | Absence::MayBeLost => {}
+        }
         let (transaction, same_topics) = self.draft(request, status)?;
         let urls = all_urls(&transaction);
         if !urls.is_subset(checked) {
             return Ok(Step::Answer(Planned::Unchecked(urls)));
         }
+        if let Some(time_limit) = time_limit(&transaction, request.wait_result) {
+            self.admission.admit(&transaction, time_limit)?;
+        }
         let mut write = self.records.to_write(&transaction, 0, Writer::Client)?;
         write.compare.extend(same_topics);
+        write.compare.push(same_history);
         Ok(Step::Write(write, Planned::Stored))
     }
 
     /// The record of a new transaction, and the comparisons that hold while its topics stay as they are.
     fn draft(&self, request: &TransRequest, status: Status) -> Result<(Transaction, Vec<Compare>), DtmError> {
         let (subscriptions, same_topics) = topics::subscriptions(&self.records.0, request.topics())?;
-        let owner = self.user.filter(|_| self.host.has(Feature::SagaOwnersAndServices)).map(str::to_owned);
+        let owner = self.user.map(str::to_owned);
         let transaction = request.to_transaction(status, &subscriptions, records::stamp())?;
         Ok((Transaction { owner, ..transaction }, same_topics))
     }
@@ -220,19 +256,20 @@ impl Commands<'_> {
 
     async fn change(&self, gid: &str, change: Change<'_>) -> Result<(), DtmError> {
         let result = self.records.update(gid, Writer::Client, change).await;
-        let (transaction, has_changed) = result.map_err(|error| self.explain(error))?;
+        let (transaction, has_changed) = result.map_err(|error| self.explain(gid, error))?;
         if has_changed {
             self.stats.count_change(&transaction);
         }
         Ok(())
     }
 
-    /// After a fork, a gid without a record is not known to be unused.
-    fn explain(&self, error: DtmError) -> DtmError {
+    /// A gid without a row is not always known to be unused.
+    fn explain(&self, gid: &str, error: DtmError) -> DtmError {
         let DtmError::UnknownGid = error else { return error };
-        match self.records.may_have_lost(self.host, self.retention) {
-            Ok(true) => DtmError::MayBeLost,
-            Ok(false) => DtmError::UnknownGid,
+        match self.records.absence(self.host, gid, self.gid_retention) {
+            Ok(Absence::Unused) => DtmError::UnknownGid,
+            Ok(Absence::Forgotten) => DtmError::Forgotten,
+            Ok(Absence::Lost | Absence::MayBeLost) => DtmError::MayBeLost,
             Err(error) => error,
         }
     }
@@ -242,7 +279,7 @@ impl Commands<'_> {
         let mut watch = self.records.0.watch(records::key(gid), self.records.0.revision() + 1);
         let end = async {
             loop {
-                let transaction = self.records.load_local(gid)?.ok_or(DtmError::UnknownGid)?.transaction;
+                let transaction = self.records.require_local(gid)?.transaction;
                 if transaction.status.is_final() {
                     return Ok(transaction);
                 }
@@ -274,16 +311,24 @@ pub(crate) async fn check_url(host: &Host, url: &SecretUrl) -> Result<(), ApiErr
         .parse::<http::Uri>()
         .is_ok_and(|uri| uri.scheme_str() == Some(SERVICE_SCHEME) && uri.port().is_none())
     {
-        return match host.has(Feature::SagaOwnersAndServices) {
-            true => Ok(()),
-            false => Err(ApiError::invalid("service:// URLs can be used after `althing upgrade finalize`")),
-        };
+        return Ok(());
     }
     match host.outbound().check_url(url.expose()).await {
         Err(error @ OutboundError::NotAllowed(_)) => Err(ApiError::denied(error)),
         Err(error @ OutboundError::Url(_)) => Err(ApiError::invalid(error)),
         _ => Ok(()),
     }
+}
+
+/// The time within which a new saga must finish to be of use. Without one it may wait in the queue for any time.
+///
+/// The other types are never refused: their calls follow a decision, which no time-out takes back.
+fn time_limit(transaction: &Transaction, is_awaited: bool) -> Option<Duration> {
+    if transaction.trans_type != TransType::Saga {
+        return None;
+    }
+    let timeout = transaction.options.timeout_seconds.map(|seconds| Duration::from_secs(seconds.into()));
+    timeout.into_iter().chain(is_awaited.then_some(WAIT_MAX)).min()
 }
 
 fn all_urls(transaction: &Transaction) -> BTreeSet<SecretUrl> {

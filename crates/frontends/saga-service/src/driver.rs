@@ -6,20 +6,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_machine::EventKind;
+use futures_util::future::join_all;
 use saga_core::{Answer, Millis, Step, Target, Transaction};
 use service_kit::{Host, cluster_time};
-use sim_hooks::{knob, reached};
-use tokio::sync::Notify;
+use sim_hooks::{knob, planted, reached};
+use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use crate::callback;
+use crate::admission::Admission;
 use crate::delivery::{CatalogSource, Delivery};
 use crate::error::DtmError;
-use crate::lanes::Lanes;
 use crate::parents::Parents;
 use crate::records::{self, OPEN, Records, Writer};
 use crate::stats::{Counted, Stats};
+use crate::{callback, retention};
 
 /// After the store has failed.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -27,19 +28,31 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How often a sleeping transaction looks at a time that is not confirmed, and so may jump.
 const UNCONFIRMED_SLEEP_MAX: Duration = Duration::from_secs(1);
 
+/// A call that has waited longer for its turn passes a barrier, as after a sleep. A shorter wait is no riskier than the call's own
+/// way through the network, and a barrier would hold a quick service's place for longer than its call.
+const WAIT_WITHOUT_BARRIER_MAX: Duration = Duration::from_millis(100);
+
 knob! {
     /// How often finished transactions are removed.
     const REMOVE_EVERY: Duration = Duration::from_secs(60), simulated: Duration::from_millis(1000)..=Duration::from_millis(5000);
 }
 
+/// What outlives a leadership.
+#[derive(Clone)]
+pub(crate) struct Shared {
+    pub host: Host,
+    pub stats: Arc<Stats>,
+    pub parents: Parents,
+    pub admission: Arc<Admission>,
+    pub catalog: CatalogSource,
+    pub record_retention: Duration,
+    pub gid_retention: Duration,
+}
+
 struct Driver {
+    shared: Shared,
     records: Records,
     delivery: Delivery,
-    /// How long a finished transaction can be queried, and its gid not be used again.
-    retention: Duration,
-    stats: Arc<Stats>,
-    parents: Parents,
-    lanes: Lanes,
 }
 
 /// The task of one transaction.
@@ -49,29 +62,17 @@ struct Task {
 }
 
 /// Drives transactions whenever this member leads `system`.
-pub(crate) async fn run(
-    host: Host,
-    stats: Arc<Stats>,
-    parents: Parents,
-    retention: Duration,
-    catalog: CatalogSource,
-) {
+pub(crate) async fn run(shared: Shared) {
     let drive = |system| {
-        let driver = Arc::new(Driver {
-            records: Records(system),
-            delivery: Delivery {
-                outbound: host.outbound().clone(),
-                catalog: catalog.clone(),
-                instances: stats.instances.clone(),
-            },
-            retention,
-            stats: stats.clone(),
-            parents: parents.clone(),
-            lanes: Lanes::new(),
-        });
+        let delivery = Delivery {
+            outbound: shared.host.outbound().clone(),
+            catalog: shared.catalog.clone(),
+            instances: shared.stats.instances.clone(),
+        };
+        let driver = Arc::new(Driver { shared: shared.clone(), records: Records(system), delivery });
         async move { driver.records.0.while_leading(|_epoch| driver.clone().lead()).await }
     };
-    host.with_system(drive).await;
+    shared.host.with_system(drive).await;
 }
 
 async fn sleep_until(time: Millis) {
@@ -84,7 +85,7 @@ async fn sleep_until(time: Millis) {
 
 impl Driver {
     async fn lead(self: Arc<Self>) {
-        let _is_leader = Counted::new(&self.stats.is_leader);
+        let _is_leader = Counted::new(&self.shared.stats.is_leader);
         let follow = async {
             loop {
                 let Err(error) = self.follow_open().await;
@@ -92,7 +93,11 @@ impl Driver {
                 sleep(RETRY_DELAY).await;
             }
         };
-        tokio::join!(follow, self.remove_finished());
+        tokio::join!(
+            follow,
+            self.remove_finished(),
+            self.shared.admission.share_estimates(&self.shared.host)
+        );
     }
 
     /// Keeps a task running for each open transaction. Returning or being dropped ends them all.
@@ -127,14 +132,14 @@ impl Driver {
     }
 
     async fn drive(self: Arc<Self>, gid: String, changed: Arc<Notify>) {
-        let _open = Counted::new(&self.stats.open);
-        let failures = self.stats.failing.track(&gid);
+        let _open = Counted::new(&self.shared.stats.open);
+        let failures = self.shared.stats.failing.track(&gid);
         let mut answers = Vec::new();
         let mut is_fresh = true;
         loop {
             let transaction = match self.advance(&gid, &answers, std::mem::take(&mut is_fresh)).await {
                 Ok(transaction) => transaction,
-                Err(DtmError::UnknownGid) => return,
+                Err(DtmError::UnknownGid | DtmError::Finished(_)) => return,
                 Err(DtmError::InDoubt) => {
                     reached!("a saga is in doubt after a fork");
                     if let Ok(Some(record)) = self.records.load_local(&gid) {
@@ -154,9 +159,10 @@ impl Driver {
             failures.update(&transaction);
             match transaction.next_step(records::now()) {
                 Step::Finished => return,
-                Step::Call(targets) => answers = self.call_all(transaction, targets).await,
+                Step::Call(targets) => answers = self.call_all(&transaction, targets, &changed).await,
                 Step::SleepUntil(time) => {
-                    let _retrying = transaction.is_retrying().then(|| Counted::new(&self.stats.retrying));
+                    let _retrying =
+                        transaction.is_retrying().then(|| Counted::new(&self.shared.stats.retrying));
                     drop(transaction);
                     tokio::select! {
                         () = sleep_until(time) => {}
@@ -184,49 +190,95 @@ impl Driver {
         }
         let (transaction, has_changed) = self.records.update(gid, Writer::Driver, &change).await?;
         if has_changed {
-            self.stats.count_change(&transaction);
+            self.shared.stats.count_change(&transaction);
         }
         Ok(transaction)
     }
 
+    /// Returns the answers of the calls that were made. Those that are no longer due when their turn comes are left out.
     async fn call_all(
-        self: &Arc<Self>,
-        transaction: Transaction,
+        &self,
+        transaction: &Transaction,
         targets: Vec<Target>,
+        changed: &Notify,
     ) -> Vec<(Target, Answer)> {
-        let transaction = Arc::new(transaction);
-        let call = |target| {
-            let (driver, transaction) = (self.clone(), transaction.clone());
-            async move {
-                let parent = driver.parents.get(&transaction.gid);
-                let call = async {
-                    // A fork may have come while the call waited for its turn.
-                    match driver.records.check_not_in_doubt(&transaction.gid) {
-                        Ok(()) => {
-                            Box::pin(callback::call(&driver.delivery, &transaction, target, parent)).await
-                        }
-                        Err(error) => Answer::Unknown(error.to_string()),
-                    }
-                };
-                let answer = driver
-                    .lanes
-                    .run(transaction.owner.as_deref(), &transaction.callback(target).url, call)
-                    .await;
-                driver.stats.count_call(&answer);
-                (target, answer)
+        let replan = watch::Sender::new(());
+        let calls = targets.into_iter().map(|target| self.call(transaction, target, replan.subscribe()));
+        // Boxed, so that the many transactions that only sleep do not carry a call's state.
+        let mut calls = Box::pin(join_all(calls));
+        // A call leaves the queue at once if it is no longer due, so that a rollback does not wait for that call's turn.
+        let mut deadline = transaction.rolls_back_at();
+        loop {
+            tokio::select! {
+                answers = &mut calls => return answers.into_iter().flatten().collect(),
+                () = changed.notified() => {}
+                () = sleep_until(deadline.unwrap_or_default()), if deadline.is_some() => deadline = None,
             }
-        };
-        targets.into_iter().map(call).collect::<JoinSet<_>>().join_all().await
+            replan.send_replace(());
+        }
+    }
+
+    async fn call(
+        &self,
+        transaction: &Transaction,
+        target: Target,
+        mut replan: watch::Receiver<()>,
+    ) -> Option<(Target, Answer)> {
+        if transaction.callback(target).url.is_empty() {
+            return Some((target, Answer::Success));
+        }
+        let gid = &transaction.gid;
+        let queued_at = Instant::now();
+        let mut place = self.shared.admission.queue.enter(transaction.call_for(target));
+        loop {
+            tokio::select! {
+                biased;
+                () = place.turn() => break,
+                Ok(()) = replan.changed() => {
+                    if !self.is_due(gid, target) {
+                        reached!("a saga's call leaves the queue without being made");
+                        return None;
+                    }
+                }
+            }
+        }
+        if queued_at.elapsed() > WAIT_WITHOUT_BARRIER_MAX {
+            reached!("a saga's call has waited for its turn");
+            if let Err(error) = self.records.0.barrier().await {
+                tracing::debug!(%error, gid, "cannot confirm a queued call; planning it again");
+                return None;
+            }
+        }
+        if !self.is_due(gid, target) {
+            return None;
+        }
+        let parent = self.shared.parents.get(gid);
+        let answer = Box::pin(callback::call(&self.delivery, transaction, target, parent)).await;
+        place.finish(&answer);
+        self.shared.stats.count_call(&answer);
+        Some((target, answer))
+    }
+
+    /// Whether the record, as this member has applied it, still asks for a call. A fork may have come too.
+    fn is_due(&self, gid: &str, target: Target) -> bool {
+        planted!(QueuedCallTrustsItsPlan => return true);
+        let is_due = self.records.require_local(gid).and_then(|record| {
+            Ok(!self.records.is_in_doubt(&record)? && record.transaction.is_due(target, records::now()))
+        });
+        // Without the call, the transaction's task reads the record again, and handles the error there.
+        matches!(is_due, Ok(true))
     }
 
     async fn remove_finished(&self) {
+        let Shared { record_retention, gid_retention, .. } = self.shared;
         loop {
-            let cutoff = records::forgotten_until(self.retention);
-            if let Err(error) = self.records.remove_finished(cutoff).await {
-                tracing::warn!(%error, "cannot remove finished dtm transactions");
+            if let Err(error) = self.records.reduce_finished(retention::kept_since(record_retention)).await {
+                tracing::warn!(%error, "cannot remove the records of finished dtm transactions");
             }
-            self.lanes.forget_idle();
-            sleep(REMOVE_EVERY.get().min(self.retention)).await;
+            if let Err(error) = self.records.forget_finished(retention::kept_since(gid_retention)).await {
+                tracing::warn!(%error, "cannot remove the gids of finished dtm transactions");
+            }
+            sleep(REMOVE_EVERY.get().min(record_retention)).await;
         }
     }
 }

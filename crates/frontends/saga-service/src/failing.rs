@@ -52,7 +52,7 @@ impl Failing {
             others => format!(" (and {others} more)"),
         };
         let cause = format!("saga {gid} {failed}: {}{more}", oldest.last_error);
-        let advice = "start or repair the service that they call; the dashboard's page Sagas shows each call";
+        let advice = "start or repair the service that they call, or submit them with a longer request_timeout if it is only slow; `althing saga show` lists the calls, and `althing saga skip` gives one up";
         let condition = Condition::warning("sagas_failing", cause, advice).about("saga", gid);
         Some(condition.for_readers("sagas", gid, format!("a saga {failed}{more}")))
     }

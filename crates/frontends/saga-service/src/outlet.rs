@@ -2,26 +2,21 @@
 
 mod legacy;
 
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::sync::Arc;
 
 use etcd_machine::{Scope, Verb};
 use http::StatusCode;
-use saga_core::Answer;
+use saga_core::{Answer, Limits, Priority};
 use secret::SecretUrl;
 use service_kit::outbox::{Call, CallError, Destination, Outlet, Payload, Queued, Topics};
 use service_kit::topics::{TOPIC_CHARS_MAX, Topic};
-use service_kit::{ApiError, Feature, Host, Identity};
+use service_kit::{ApiError, Host, Identity};
 use serving::routes::Pending;
-use tokio::time::Instant;
-use types::sync::lock;
 
 use crate::delivery::{CatalogSource, Delivery};
 use crate::error::DtmError;
-use crate::lanes::Lanes;
+use crate::queue::CallQueue;
 use crate::{callback, commands};
-
-const FORGET_LANES_EVERY: Duration = Duration::from_secs(60);
 
 /// The answers of a subscriber that is overloaded, or of a proxy that cannot reach it.
 const OUTAGES: [StatusCode; 4] = [
@@ -35,33 +30,24 @@ const OUTAGES: [StatusCode; 4] = [
 pub struct TopicOutlet {
     host: Host,
     delivery: Delivery,
-    lanes: Lanes,
-    lanes_forgotten_at: Mutex<Instant>,
+    queue: CallQueue,
 }
 
 impl TopicOutlet {
     /// `catalog` is for URLs that name a service of the registry.
     pub fn new(host: Host, catalog: CatalogSource) -> TopicOutlet {
         let delivery = Delivery { outbound: host.outbound().clone(), catalog, instances: Arc::default() };
-        TopicOutlet { host, delivery, lanes: Lanes::new(), lanes_forgotten_at: Mutex::new(Instant::now()) }
+        TopicOutlet { host, delivery, queue: CallQueue::new(Limits::default()) }
     }
 
     /// Reports the instances of subscribers that hang or fail.
     pub fn collector(&self) -> Arc<dyn serving::prometheus::Collector> {
         self.delivery.instances.clone()
     }
-
-    fn forget_idle_lanes(&self) {
-        let mut forgotten_at = lock(&self.lanes_forgotten_at);
-        if forgotten_at.elapsed() > FORGET_LANES_EVERY {
-            *forgotten_at = Instant::now();
-            self.lanes.forget_idle();
-        }
-    }
 }
 
 impl Outlet for TopicOutlet {
-    fn admit(&self, identity: &Identity, destination: &Destination, body: &Payload) -> Result<(), ApiError> {
+    fn admit(&self, identity: &Identity, destination: &Destination, _: &Payload) -> Result<(), ApiError> {
         let topic = topic_of(destination)?;
         if !(1..=TOPIC_CHARS_MAX).contains(&topic.chars().count()) {
             return Err(ApiError::invalid(format_args!(
@@ -69,12 +55,10 @@ impl Outlet for TopicOutlet {
             )));
         }
         identity.require_in(&Scope::Sagas, Verb::Write, topic.as_bytes())?;
-        let subscribers = Topic::read_local(&self.host.system()?, topic)?.subscribers;
-        match self.host.has(Feature::OutboxCursors) {
-            _ if subscribers.is_empty() => Err(no_subscribers(topic)),
-            true => Ok(()),
-            false => legacy::check_size(topic, &subscribers, &body.to_string()),
+        if Topic::read_local(&self.host.system()?, topic)?.subscribers.is_empty() {
+            return Err(no_subscribers(topic));
         }
+        Ok(())
     }
 
     fn deliver<'a>(
@@ -92,18 +76,15 @@ impl Topics for TopicOutlet {
     }
 
     fn call<'a>(&'a self, call: Call<'a>) -> Pending<'a, Result<(), CallError>> {
-        self.forget_idle_lanes();
         Box::pin(async move {
-            let mut head = None;
-            let sent = async {
-                let (answer, answered) = callback::call_subscriber(&self.delivery, call).await;
-                head = answered;
-                answer
-            };
-            let answer = match call.is_extra {
-                true => sent.await,
-                false => self.lanes.run(call.message.owner.as_deref(), &call.subscriber.url, sent).await,
-            };
+            let mut place = (!call.is_extra).then(|| self.queue.enter(queued(call)));
+            if let Some(place) = &mut place {
+                place.turn().await;
+            }
+            let (answer, head) = callback::call_subscriber(&self.delivery, call).await;
+            if let Some(place) = place {
+                place.finish(&answer);
+            }
             let reason = match answer {
                 Answer::Success => return Ok(()),
                 Answer::Ongoing => "status 425, or the word ONGOING in the answer".to_owned(),
@@ -114,6 +95,13 @@ impl Topics for TopicOutlet {
             Err(CallError { reason, retry_after, is_outage })
         })
     }
+}
+
+/// Each subscription queues at most one call, so they take turns in their order of arrival.
+fn queued(call: Call<'_>) -> saga_core::Call {
+    let address = call.subscriber.url.host_and_port().to_owned();
+    let destination = saga_core::Destination { user: call.message.owner.clone(), address };
+    saga_core::Call { destination, priority: Priority::New, calls_left: 1 }
 }
 
 fn topic_of(destination: &Destination) -> Result<&str, ApiError> {

@@ -2,14 +2,15 @@
 
 use std::time::{Duration, SystemTime};
 
+use api_types::saga::{CallView, SagaDetails, SagaPage, SagaRecord, SagaStatus, SagaView};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use saga_core::{Branch, Callback, Millis, Status, Transaction};
-use serde_json::{Value, json};
 use service_kit::Host;
 
 use crate::error::DtmError;
 use crate::records::{OPEN, Record, Records, TRANSACTIONS};
+use crate::retention::Absence;
 
 /// Records that one `all` looks at. It may return fewer than its limit, and a position to go on from.
 pub(crate) const SCAN_MAX: usize = 10_000;
@@ -38,17 +39,29 @@ pub(crate) async fn query(
     host: &Host,
     records: &Records,
     gid: &str,
-    retention: Duration,
-) -> Result<Value, DtmError> {
-    Ok(match records.load(gid).await? {
-        Some(record) => {
-            let row = transaction_row(&record, records.is_in_doubt(&record)?);
-            json!({ "transaction": row, "branches": branch_rows(&record.transaction) })
-        }
-        None if records.may_have_lost(host, retention)? => {
-            json!({ "transaction": null, "branches": [], "may_be_lost": true })
-        }
-        None => json!({ "transaction": null, "branches": [] }),
+    gid_retention: Duration,
+) -> Result<SagaDetails, DtmError> {
+    if let Some(record) = records.load(gid).await? {
+        return Ok(SagaDetails {
+            transaction: Some(transaction_row(&record, records.is_in_doubt(&record)?)),
+            branches: branch_rows(&record.transaction),
+            ..SagaDetails::default()
+        });
+    }
+    if let Some(outcome) = records.outcome_local(gid)? {
+        let view = SagaView {
+            gid: gid.to_owned(),
+            trans_type: outcome.trans_type.name().to_owned(),
+            status: status_view(outcome.status),
+            record: None,
+        };
+        return Ok(SagaDetails { transaction: Some(view), ..SagaDetails::default() });
+    }
+    let absence = records.absence(host, gid, gid_retention)?;
+    Ok(SagaDetails {
+        may_be_lost: matches!(absence, Absence::Lost | Absence::MayBeLost),
+        forgotten: absence == Absence::Forgotten,
+        ..SagaDetails::default()
     })
 }
 
@@ -57,7 +70,7 @@ pub(crate) fn all(
     records: &Records,
     filter: &Filter,
     is_visible: impl Fn(&str) -> bool,
-) -> Result<Value, DtmError> {
+) -> Result<SagaPage, DtmError> {
     let wants_open = matches!(filter.status.as_deref(), Some("prepared" | "submitted" | "aborting"));
     let gids = match &filter.gid {
         Some(gid) => vec![gid.clone()],
@@ -83,36 +96,39 @@ pub(crate) fn all(
             rows.push(transaction_row(&record, records.is_in_doubt(&record)?));
         }
     }
-    Ok(json!({ "transactions": rows, "next_position": next_position }))
+    Ok(SagaPage { transactions: rows, next_position: next_position.to_owned() })
 }
 
-fn transaction_row(record: &Record, is_in_doubt: bool) -> Value {
+fn transaction_row(record: &Record, is_in_doubt: bool) -> SagaView {
     let transaction = &record.transaction;
     let ended = |status| (transaction.status == status).then(|| time(transaction.updated_at));
-    without_nulls(json!({
-        "id": record.create_revision,
-        "gid": transaction.gid,
-        "trans_type": transaction.trans_type,
-        "status": transaction.status,
-        "in_doubt": is_in_doubt.then_some(true),
-        "protocol": "http",
-        "create_time": time(transaction.created_at),
-        "update_time": time(transaction.updated_at),
-        "finish_time": ended(Status::Succeed),
-        "rollback_time": ended(Status::Failed),
-        "rollback_reason": transaction.rollback_reason,
-        "next_cron_time": transaction.wakes_at().filter(|_| !is_in_doubt).map(|due| time(due.max(transaction.updated_at))),
-        "query_prepared": transaction.check_back.url.to_string(),
-        "user": transaction.owner,
-        "custom_data": transaction.options.custom_data,
-        "timeout_to_fail": transaction.options.timeout_seconds,
-        "retry_interval": transaction.options.retry_interval_seconds,
-        "last_error": transaction.check_back.retry.as_ref().map(|retry| &retry.last_error),
-    }))
+    let wakes_at = transaction.wakes_at().filter(|_| !is_in_doubt);
+    SagaView {
+        gid: transaction.gid.clone(),
+        trans_type: transaction.trans_type.name().to_owned(),
+        status: status_view(transaction.status),
+        record: Some(SagaRecord {
+            id: record.create_revision,
+            in_doubt: is_in_doubt,
+            protocol: "http".to_owned(),
+            create_time: time(transaction.created_at),
+            update_time: time(transaction.updated_at),
+            finish_time: ended(Status::Succeed),
+            rollback_time: ended(Status::Failed),
+            rollback_reason: transaction.rollback_reason.clone(),
+            next_cron_time: wakes_at.map(|due| time(due.max(transaction.updated_at))),
+            query_prepared: transaction.check_back.url.to_string(),
+            user: transaction.owner.clone(),
+            custom_data: transaction.options.custom_data.clone(),
+            timeout_to_fail: transaction.options.timeout_seconds,
+            retry_interval: transaction.options.retry_interval_seconds,
+            last_error: transaction.check_back.retry.as_ref().map(|retry| retry.last_error.clone()),
+        }),
+    }
 }
 
 /// One row for each operation, the undoing one first.
-fn branch_rows(transaction: &Transaction) -> Vec<Value> {
+fn branch_rows(transaction: &Transaction) -> Vec<CallView> {
     let mut rows = Vec::new();
     for branch in &transaction.branches {
         rows.extend(
@@ -123,27 +139,31 @@ fn branch_rows(transaction: &Transaction) -> Vec<Value> {
     rows
 }
 
-fn branch_row(transaction: &Transaction, branch: &Branch, op: &str, callback: &Callback) -> Value {
-    without_nulls(json!({
-        "gid": transaction.gid,
-        "branch_id": branch.id,
-        "op": op,
-        "url": callback.url.to_string(),
-        "bin_data": STANDARD.encode(&branch.payload),
-        "status": callback.status,
-        "create_time": time(transaction.created_at),
-        "update_time": time(callback.finished_at.unwrap_or(transaction.created_at)),
-        "finish_time": callback.finished_at.map(time),
-        "failed_attempts": callback.retry.as_ref().map(|retry| retry.attempts),
-        "last_error": callback.retry.as_ref().map(|retry| &retry.last_error),
-    }))
+fn branch_row(transaction: &Transaction, branch: &Branch, op: &str, callback: &Callback) -> CallView {
+    CallView {
+        gid: transaction.gid.clone(),
+        branch_id: branch.id.clone(),
+        op: op.to_owned(),
+        url: callback.url.to_string(),
+        bin_data: STANDARD.encode(&branch.payload),
+        status: status_view(callback.status),
+        skipped: callback.is_skipped,
+        create_time: time(transaction.created_at),
+        update_time: time(callback.finished_at.unwrap_or(transaction.created_at)),
+        finish_time: callback.finished_at.map(time),
+        failed_attempts: callback.retry.as_ref().map(|retry| retry.attempts),
+        last_error: callback.retry.as_ref().map(|retry| retry.last_error.clone()),
+    }
 }
 
-fn without_nulls(mut row: Value) -> Value {
-    if let Some(fields) = row.as_object_mut() {
-        fields.retain(|_, value| !value.is_null());
+fn status_view(status: Status) -> SagaStatus {
+    match status {
+        Status::Prepared => SagaStatus::Prepared,
+        Status::Submitted => SagaStatus::Submitted,
+        Status::Aborting => SagaStatus::Aborting,
+        Status::Succeed => SagaStatus::Succeed,
+        Status::Failed => SagaStatus::Failed,
     }
-    row
 }
 
 fn time(millis: Millis) -> String {

@@ -5,29 +5,21 @@
 //!   dtm/open/GID              empty; exists until the transaction ends, and is rewritten to wake the leader
 //!   dtm/finished/TIME/GID     empty; orders finished transactions for removal
 //! ```
-
-use std::time::Duration;
+//!
+//! [`crate::retention`] has the rows that remain of a transaction after that.
 
 use bytes::Bytes;
 use etcd_machine::{Compare, KeyValue, RangeRequest, Revision, TxnRequest};
 use saga_core::{Millis, RECORD_BYTES_MAX, Status, Transaction, VERSION};
-use service_kit::fork::ForkCause;
-use service_kit::{ApiError, Host, Step, Store, cluster_time, fork, ops};
-use sim_hooks::{knob, planted};
+use service_kit::{ApiError, Step, Store, cluster_time, fork, ops};
+use sim_hooks::planted;
 
 use crate::error::DtmError;
-use crate::invariants;
+use crate::{invariants, retention};
 
 pub(crate) const TRANSACTIONS: &str = "dtm/transactions/";
 pub(crate) const OPEN: &str = "dtm/open/";
-const FINISHED: &str = "dtm/finished/";
-/// Of TIME and its slash.
-const TIME_LEN: usize = 17;
-
-knob! {
-    /// Finished transactions that one write removes.
-    const REMOVAL_BATCH: i64 = 500, simulated: 1..=4;
-}
+pub(crate) const FINISHED: &str = "dtm/finished/";
 
 /// Changes a transaction. It runs again after a conflict.
 pub(crate) type Change<'a> = &'a (dyn Fn(&mut Transaction) -> Result<(), DtmError> + Sync);
@@ -61,27 +53,17 @@ impl Records {
         self.0.get_local(key(gid))?.as_ref().map(decode).transpose()
     }
 
+    /// As [`load_local`](Records::load_local), with an error that says what is left if the record is not.
+    pub(crate) fn require_local(&self, gid: &str) -> Result<Record, DtmError> {
+        match self.load_local(gid)? {
+            Some(record) => Ok(record),
+            None => Err(self.outcome_local(gid)?.map_or(DtmError::UnknownGid, DtmError::Finished)),
+        }
+    }
+
     /// Whether it was open at the last fork, and has not been resumed.
     pub(crate) fn is_in_doubt(&self, record: &Record) -> Result<bool, DtmError> {
         Ok(!record.transaction.status.is_final() && record.mod_revision < self.0.in_doubt_below()?)
-    }
-
-    /// The same without reading the record.
-    pub(crate) fn check_not_in_doubt(&self, gid: &str) -> Result<(), DtmError> {
-        let below = self.0.in_doubt_below()?;
-        if below > 0 && self.0.get_local(format!("{OPEN}{gid}"))?.is_some_and(|row| row.mod_revision < below)
-        {
-            return Err(DtmError::InDoubt);
-        }
-        Ok(())
-    }
-
-    /// Whether a lost history may have had a transaction that this one lacks, and would still remember it.
-    pub(crate) fn may_have_lost(&self, host: &Host, retention: Duration) -> Result<bool, DtmError> {
-        // Only the cluster records a fork that had no `system` to record it in. The repair of another keyspace loses no transaction.
-        let of_cluster = host.last_fork()?.filter(|fork| fork.cause != ForkCause::Repair);
-        let mut forks = self.0.fork()?.into_iter().chain(of_cluster);
-        Ok(forks.any(|fork| fork.at_ms as Millis >= forgotten_until(retention)))
     }
 
     /// Holds until the next fork. A record that is written after a fork is not in doubt, so take this before looking at the record.
@@ -89,9 +71,10 @@ impl Records {
         Ok(ops::unchanged(fork::KEY, self.0.fork_revision()?))
     }
 
-    /// Stores a new transaction, unless its gid is taken.
-    pub(crate) async fn create(&self, transaction: &Transaction) -> Result<bool, DtmError> {
-        Ok(self.0.txn(self.to_write(transaction, 0, Writer::Client)?).await?.1.succeeded)
+    #[cfg(test)]
+    pub(crate) async fn create(&self, transaction: &Transaction) {
+        let write = self.to_write(transaction, 0, Writer::Client).unwrap();
+        assert!(self.0.txn(write).await.unwrap().1.succeeded);
     }
 
     /// The write of a transaction whose record is still that of `mod_revision`, which is 0 for a new one.
@@ -114,11 +97,14 @@ impl Records {
         let mut success = vec![ops::put(key(gid), value)];
         if transaction.status.is_final() {
             success.push(ops::delete(format!("{OPEN}{gid}")));
-            success.push(ops::put(format!("{FINISHED}{now:016x}/{gid}"), ""));
+            success.push(ops::put(format!("{FINISHED}{}/{gid}", retention::time_text(now)), ""));
         } else if writer != Writer::Driver {
             success.push(ops::put(format!("{OPEN}{gid}"), ""));
         }
-        let compare = vec![ops::unchanged(key(gid), mod_revision)];
+        let mut compare = vec![ops::unchanged(key(gid), mod_revision)];
+        if mod_revision == 0 {
+            compare.push(ops::absent(retention::outcome_key(gid)));
+        }
         planted!(SagaStepTrustsItsPlan => let compare = Vec::new());
         Ok(TxnRequest { compare, success, failure: Vec::new() })
     }
@@ -147,7 +133,7 @@ impl Records {
         change: Change<'_>,
     ) -> Result<(Transaction, Option<TxnRequest>), DtmError> {
         let same_history = self.same_history()?;
-        let record = self.load_local(gid)?.ok_or(DtmError::UnknownGid)?;
+        let record = self.require_local(gid)?;
         if writer != Writer::Operator && self.is_in_doubt(&record)? {
             return Err(DtmError::InDoubt);
         }
@@ -182,26 +168,6 @@ impl Records {
             self.0.range_local(&RangeRequest { key, limit, keys_only: true, ..ops::prefix_range(index) })?;
         Ok((revision, found.kvs.iter().map(|pair| name_in(&pair.key, index.len())).collect()))
     }
-
-    /// Removes the transactions that finished before `time`.
-    pub(crate) async fn remove_finished(&self, time: Millis) -> Result<(), DtmError> {
-        let range_end = format!("{FINISHED}{time:016x}").into();
-        let range = RangeRequest { range_end, limit: REMOVAL_BATCH.get(), ..ops::key_range(FINISHED) };
-        loop {
-            let (_, found) = self.0.range_local(&range)?;
-            if found.kvs.is_empty() {
-                return Ok(());
-            }
-            let mut request = TxnRequest::default();
-            for pair in found.kvs {
-                // Otherwise a deposed leader could remove a new transaction with the same gid.
-                request.compare.push(ops::unchanged(pair.key.clone(), pair.mod_revision));
-                request.success.push(ops::delete(key(&name_in(&pair.key, FINISHED.len() + TIME_LEN))));
-                request.success.push(ops::delete(pair.key));
-            }
-            self.0.txn(request).await?;
-        }
-    }
 }
 
 pub(crate) fn key(gid: &str) -> Bytes {
@@ -222,12 +188,7 @@ pub(crate) fn stamp() -> Millis {
     cluster_time::latest_ms()
 }
 
-/// Transactions that finished before this time have certainly been kept for `retention`.
-pub(crate) fn forgotten_until(retention: Duration) -> Millis {
-    cluster_time::earliest_ms().saturating_sub(retention.as_millis() as Millis)
-}
-
-fn decode(pair: &KeyValue) -> Result<Record, DtmError> {
+pub(crate) fn decode(pair: &KeyValue) -> Result<Record, DtmError> {
     let transaction = serde_json::from_slice::<Transaction>(&pair.value)
         .ok()
         .filter(|stored| stored.version == VERSION && invariants::is_sound(stored));
@@ -241,7 +202,6 @@ mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
 
     use saga_core::{Answer, Target};
-    use service_kit::cluster_time::{Agreement, Offset};
     use service_kit::testing::TestCluster;
 
     use super::*;
@@ -270,7 +230,7 @@ mod tests {
     async fn a_change_that_breaks_an_invariant_is_named_and_not_stored() {
         let cluster = TestCluster::start().await;
         let records = Records(cluster.host.system().unwrap());
-        records.create(&serde_json::from_str(STORED).unwrap()).await.unwrap();
+        records.create(&serde_json::from_str(STORED).unwrap()).await;
         let broken = || supervisor::failures().into_iter().find(|it| it.task == "saga")?.broken_invariant;
 
         let reopen = |transaction: &mut Transaction| {
@@ -300,7 +260,7 @@ mod tests {
     async fn a_write_that_was_planned_before_a_fork_does_not_end_the_doubt() {
         let cluster = TestCluster::start().await;
         let records = Records(cluster.host.system().unwrap());
-        records.create(&serde_json::from_str(STORED).unwrap()).await.unwrap();
+        records.create(&serde_json::from_str(STORED).unwrap()).await;
         let advance = |transaction: &mut Transaction| {
             transaction.advance(&[(Target::Forward(0), Answer::Ongoing)], 10);
             Ok(())
@@ -311,56 +271,5 @@ mod tests {
 
         assert!(!records.0.txn(write.unwrap()).await.unwrap().1.succeeded);
         assert!(matches!(records.update("g", Writer::Driver, &advance).await, Err(DtmError::InDoubt)));
-    }
-
-    #[sim_test::test]
-    async fn neither_of_two_clocks_that_differ_shortens_the_retention() {
-        let cluster = TestCluster::start().await;
-        let records = Records(cluster.host.system().unwrap());
-        let hour = Duration::from_secs(3600);
-        let right = Offset::of(cluster_time::now(), Duration::ZERO);
-        let [behind, ahead] = [-7_200_000, 7_200_000].map(|error_ms| Offset(right.0 + error_ms));
-        let is_kept = async |agreement| {
-            cluster_time::set(agreement);
-            records.remove_finished(forgotten_until(hour)).await.unwrap();
-            records.load("g").await.unwrap().is_some()
-        };
-        records.create(&serde_json::from_str(STORED).unwrap()).await.unwrap();
-        cluster_time::set(Agreement::Disputed { earliest: behind, likely: behind, latest: right });
-        records.update("g", Writer::Operator, &|transaction| Ok(transaction.force_stop()?)).await.unwrap();
-
-        assert!(is_kept(Agreement::Confirmed(right)).await);
-        assert!(is_kept(Agreement::Disputed { earliest: right, likely: ahead, latest: ahead }).await);
-        assert!(!is_kept(Agreement::Confirmed(ahead)).await);
-    }
-
-    #[sim_test::test]
-    async fn a_gid_may_be_lost_after_a_restore_that_had_no_system() {
-        let cluster = TestCluster::start().await;
-        let records = Records(cluster.host.system().unwrap());
-        for (cause, expected) in [(ForkCause::Repair, false), (ForkCause::Restore, true)] {
-            cluster.record_fork_outside_system(cause).await;
-            assert_eq!(records.may_have_lost(&cluster.host, Duration::from_secs(60)).unwrap(), expected);
-        }
-    }
-
-    #[sim_test::test]
-    async fn only_transactions_that_finished_long_enough_ago_are_removed() {
-        let cluster = TestCluster::start().await;
-        let records = Records(cluster.host.system().unwrap());
-        for (gid, status, updated_at) in
-            [("old/1", Status::Succeed, 99), ("new", Status::Failed, 100), ("open", Status::Aborting, 1)]
-        {
-            let transaction = Transaction {
-                gid: gid.to_owned(),
-                status,
-                updated_at,
-                ..serde_json::from_str(STORED).unwrap()
-            };
-            assert!(records.create(&transaction).await.unwrap());
-        }
-        records.remove_finished(100).await.unwrap();
-        assert_eq!(records.gids_local(TRANSACTIONS, "", 0).unwrap().1, ["new", "open"]);
-        assert_eq!(records.0.list("dtm/").await.unwrap().1.len(), 4);
     }
 }

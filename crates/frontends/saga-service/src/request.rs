@@ -11,6 +11,7 @@ use secret::{Secret, SecretUrl};
 use serde::{Deserialize, Deserializer};
 
 use crate::error::DtmError;
+use crate::retention::{self, Outcome};
 
 /// dtm's defaults and its limit on ids.
 const TIMEOUT_SECONDS: u32 = 35;
@@ -150,6 +151,13 @@ impl TransRequest {
                 return Err(DtmError::Invalid("a saga is not prepared: submit it".to_owned()));
             }
             (TransType::Saga, _) => self.saga_branches(&custom)?,
+            // Its submit may never come. Delivering it and dropping it could both be wrong then.
+            (TransType::Msg, Status::Prepared) if self.query_prepared.is_empty() => {
+                return Err(DtmError::Invalid(
+                    "a prepared message needs query_prepared, where its sender is asked if the submit does not come; give that URL, or submit the message without a prepare"
+                        .to_owned(),
+                ));
+            }
             (TransType::Msg, _) => self.message_branches(topics)?,
             (_, Status::Prepared) => Vec::new(),
             // Reporting success would hide that its branches, if it had any, were never confirmed.
@@ -198,7 +206,24 @@ impl TransRequest {
         if is_same && branches.next().is_none() {
             return Ok(());
         }
-        Err(DtmError::Invalid("this gid belongs to a transaction with other steps or payloads".to_owned()))
+        Err(other_steps())
+    }
+
+    /// Answers a `submit` of a transaction whose record is gone, as it would have been answered with the record.
+    pub(crate) fn submit_again(&self, outcome: Outcome) -> Result<(), DtmError> {
+        if outcome.trans_type != self.trans_type()? || outcome.status != Status::Succeed {
+            return Err(DtmError::Finished(outcome));
+        }
+        if self.steps.is_empty() || !matches!(outcome.trans_type, TransType::Saga | TransType::Msg) {
+            return Ok(());
+        }
+        let mut steps = self
+            .numbered_steps()?
+            .map(|(_, step, payload)| [step.action.expose(), step.compensate.expose(), payload]);
+        if retention::digest_of_steps(outcome.trans_type, &mut steps) != outcome.steps {
+            return Err(other_steps());
+        }
+        Ok(())
     }
 
     /// Adds the headers of a `submit` or an `abort` to a prepared transaction.
@@ -346,6 +371,10 @@ pub(crate) fn checked_id<'i>(field: &str, id: &'i str) -> Result<&'i str, DtmErr
         return Err(DtmError::Invalid(format!("{field} must have 1 to {ID_LEN_MAX} characters")));
     }
     Ok(id)
+}
+
+fn other_steps() -> DtmError {
+    DtmError::Invalid("this gid belongs to a transaction with other steps or payloads".to_owned())
 }
 
 fn parse_type(name: &str) -> Result<TransType, DtmError> {

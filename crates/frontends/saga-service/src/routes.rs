@@ -5,19 +5,22 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_types::saga::{PREFIX, SkipCall};
 use etcd_machine::{KeyRange, Need, Scope, Verb};
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use percent_encoding::percent_decode_str;
+use saga_core::Limits;
 use secret::{HIDDEN, SecretUrl};
 use serde_json::{Value, json};
 use service_kit::topics::{Accept, Subscriber, TIMEOUT_SECONDS_MAX};
 use service_kit::work::WorkCounts;
-use service_kit::{ApiError, Feature, Host, Identity, Route, json};
+use service_kit::{ApiError, Host, Identity, Route, json};
 use serving::health::Report;
 use serving::http::Body;
 use serving::prometheus::{Collector, Text};
 use serving::routes::{Access, Methods, handler, path_parameter};
 
+use crate::admission::Admission;
 use crate::commands::Commands;
 use crate::delivery::CatalogSource;
 use crate::driver;
@@ -30,23 +33,36 @@ use crate::stats::Stats;
 use crate::topics::{self, BacklogCounter, Unsubscribed};
 use crate::work;
 
-pub(crate) const PREFIX: &str = "/api/dtmsvr/";
 /// With authentication on, a user needs a permission in this scope, which the role `dtm` implies.
 const ACCESS: Access = Access::Write("sagas");
 /// dtm's defaults.
 const LIMIT: usize = 100;
 const RESET_AHEAD_SECONDS: u64 = 105;
 const LIMIT_MAX: usize = 1000;
+/// An estimate of a longer wait may be out of date before that has passed.
+const RETRY_AFTER_MAX_SECONDS: u64 = 60;
 /// The routes that dtm defines as `GET` although they write.
 const WRITING_GETS: [&str; 3] = ["resetCronTime", "subscribe", "unsubscribe"];
+
+/// What an operator can choose.
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    /// How long a finished transaction's record is kept.
+    pub record_retention: Duration,
+    /// How long its gid and its outcome are kept, if that is longer.
+    pub gid_retention: Duration,
+    /// The calls of one user to one destination that may run at a time; at least 1.
+    pub destination_calls_max: usize,
+}
 
 /// dtm's API on one member.
 pub struct Dtm {
     pub(crate) host: Host,
     pub(crate) stats: Arc<Stats>,
     parents: Parents,
+    admission: Arc<Admission>,
     count_backlog: BacklogCounter,
-    retention: Duration,
+    gid_retention: Duration,
 }
 
 /// An admitted request, without its body.
@@ -64,23 +80,26 @@ type Reply = Result<Value, DtmError>;
 struct Parameters(HashMap<String, String>);
 
 impl Dtm {
-    /// Starts the background work, which drives transactions while this member leads `system`. Finished ones are kept for
-    /// `retention`.
+    /// Starts the background work, which drives transactions while this member leads `system`.
     pub fn start(
         host: &Host,
-        retention: Duration,
+        settings: Settings,
         catalog: CatalogSource,
         count_backlog: BacklogCounter,
     ) -> Arc<Dtm> {
-        let stats = Arc::new(Stats::default());
-        let parents = Parents::start(host);
-        let state = (host.clone(), stats.clone(), parents.clone(), catalog);
-        host.spawn_until_drained(serving::supervise(
-            "saga driver",
-            state,
-            move |(host, stats, parents, catalog)| driver::run(host, stats, parents, retention, catalog),
-        ));
-        Arc::new(Dtm { host: host.clone(), stats, parents, count_backlog, retention })
+        let gid_retention = settings.gid_retention.max(settings.record_retention);
+        let shared = driver::Shared {
+            host: host.clone(),
+            stats: Arc::new(Stats::default()),
+            parents: Parents::start(host),
+            admission: Admission::start(host, Limits::for_destination(settings.destination_calls_max)),
+            catalog,
+            record_retention: settings.record_retention,
+            gid_retention,
+        };
+        host.spawn_until_drained(serving::supervise("saga driver", shared.clone(), driver::run));
+        let driver::Shared { host, stats, parents, admission, .. } = shared;
+        Arc::new(Dtm { host, stats, parents, admission, count_backlog, gid_retention })
     }
 
     /// The API. dtm specifies it, so it is not in the OpenAPI document.
@@ -96,6 +115,7 @@ impl Dtm {
             self.route(post(), "registerXaBranch", register_branch),
             self.route(post(), "forceStop", force_stop),
             self.route(post(), "resetNextCronTime", retry_now),
+            self.route(post(), "skipCall", skip_call),
             self.route(get(), "version", version),
             self.route(get(), "newGid", new_gid),
             self.route(get(), "query", query),
@@ -157,8 +177,9 @@ impl Call {
             user: self.caller.name(),
             stats: &self.dtm.stats,
             parents: &self.dtm.parents,
+            admission: &self.dtm.admission,
             is_traced: self.request.headers().contains_key(trace_spans::TRACEPARENT),
-            retention: self.dtm.retention,
+            gid_retention: self.dtm.gid_retention,
         }
     }
 }
@@ -220,13 +241,24 @@ async fn retry_now(call: Call, body: Body) -> Reply {
         .inspect(|_| call.caller.audit(format_args!("retried the saga {gid}")))
 }
 
+async fn skip_call(call: Call, body: Body) -> Reply {
+    let request: SkipCall = json::read(body).await?;
+    let SkipCall { gid, branch_id, op } = &request;
+    permit(&call.caller, checked_id("gid", gid)?)?;
+    call.commands().skip(&request).await?;
+    call.caller.audit(format_args!("skipped {op} of branch {branch_id} of the saga {gid}"));
+    Ok(success(()))
+}
+
 async fn version(_: Call, _: Body) -> Reply {
     Ok(json!({ "version": concat!("althing ", env!("CARGO_PKG_VERSION")) }))
 }
 
 /// A caller who has only a prefix gets a gid with it.
-async fn new_gid(Call { caller, .. }: Call, _: Body) -> Reply {
-    let random = format!("{:032x}", rand::random::<u128>());
+async fn new_gid(Call { dtm, records, caller, .. }: Call, _: Body) -> Reply {
+    // A member that has just restarted may not have applied the last fork again.
+    records.0.caught_up().await?;
+    let assigned = records.assign(&dtm.host)?.to_gid(rand::random());
     let policy = caller.policy()?.unwrap_or_default();
     let prefixes = policy.rules.iter().filter_map(|rule| match rule.range(&Scope::Sagas, Verb::Write) {
         KeyRange::Between(start, _) | KeyRange::From(start) => String::from_utf8(start.to_vec()).ok(),
@@ -236,7 +268,7 @@ async fn new_gid(Call { caller, .. }: Call, _: Body) -> Reply {
     let gid = [String::new()]
         .into_iter()
         .chain(prefixes)
-        .map(|prefix| prefix + &random)
+        .map(|prefix| prefix + &assigned)
         .filter(|gid| checked_id("gid", gid).is_ok())
         .find(|gid| is_own(gid));
     Ok(
@@ -246,16 +278,16 @@ async fn new_gid(Call { caller, .. }: Call, _: Body) -> Reply {
 
 async fn query(Call { dtm, records, parameters, caller, .. }: Call, _: Body) -> Reply {
     permit(&caller, parameters.text("gid"))?;
-    queries::query(&dtm.host, &records, checked_id("gid", parameters.text("gid"))?, dtm.retention).await
+    let gid = checked_id("gid", parameters.text("gid"))?;
+    Ok(json!(queries::query(&dtm.host, &records, gid, dtm.gid_retention).await?))
 }
 
 async fn all(Call { caller, records, parameters, .. }: Call, _: Body) -> Reply {
     let filter = parameters.filter()?;
     records.0.barrier().await?;
     let is_own = caller.filter_in(Scope::Sagas, Verb::Write)?;
-    serving::spawn_blocking(move || queries::all(&records, &filter, is_own))
-        .await
-        .map_err(ApiError::unavailable)?
+    let page = serving::spawn_blocking(move || queries::all(&records, &filter, is_own));
+    Ok(json!(page.await.map_err(ApiError::unavailable)??))
 }
 
 async fn retry_distant(call: Call, _: Body) -> Reply {
@@ -268,12 +300,7 @@ async fn retry_distant(call: Call, _: Body) -> Reply {
 async fn subscribe(call: Call, _: Body) -> Reply {
     let text = |name| call.parameters.text(name);
     permit(&call.caller, text("topic"))?;
-    let has_cursors = call.dtm.host.has(Feature::OutboxCursors);
-    let subscriber = Subscriber { id: has_cursors.then(rand::random), ..call.parameters.subscriber()? };
-    if topics::has_options(&subscriber) && !has_cursors {
-        let refusal = "accept and timeout need cluster version 4; run `althing upgrade finalize`";
-        return Err(DtmError::Invalid(refusal.to_owned()));
-    }
+    let subscriber = Subscriber { id: Some(rand::random()), ..call.parameters.subscriber()? };
     call.commands().check_urls([&subscriber.url]).await?;
     topics::subscribe(&call.records.0, text("topic"), &subscriber).await.map(success)
 }
@@ -396,25 +423,33 @@ fn no_rows() -> Value {
 
 fn error_response(error: DtmError) -> Response<Body> {
     let (status, result) = match &error {
-        DtmError::Refused(_) => (StatusCode::CONFLICT, Some("FAILURE")),
+        DtmError::Refused(_) | DtmError::Finished(_) => (StatusCode::CONFLICT, Some("FAILURE")),
         DtmError::Ongoing => (StatusCode::TOO_EARLY, Some("ONGOING")),
         DtmError::Invalid(_) | DtmError::TooManyBranches(_) => (StatusCode::BAD_REQUEST, None),
         DtmError::TooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, None),
         DtmError::InDoubt | DtmError::MayBeLost => (StatusCode::SERVICE_UNAVAILABLE, None),
+        DtmError::Forgotten => (StatusCode::GONE, None),
+        DtmError::Overloaded(_) => (StatusCode::TOO_MANY_REQUESTS, None),
         DtmError::UnknownGid => (StatusCode::INTERNAL_SERVER_ERROR, None),
         DtmError::Api(error) => (error.status, None),
     };
     // Clients search the whole body for these words, and a message may quote a user's text.
     let message = error.to_string().replace("FAILURE", "failure").replace("ONGOING", "ongoing");
-    match result {
+    let mut response = match result {
         Some(result) => json::response(status, &json!({ "dtm_result": result, "message": message })),
         None => json::response(status, &json!({ "message": message })),
+    };
+    if let DtmError::Overloaded(refusal) = error {
+        let seconds = (refusal.retry_after.as_secs() + 1).min(RETRY_AFTER_MAX_SECONDS);
+        response.headers_mut().insert(header::RETRY_AFTER, seconds.into());
     }
+    response
 }
 
 impl Collector for Dtm {
     fn write_metrics(&self, text: &mut Text) {
         self.stats.write(text);
+        self.admission.write_metrics(text);
     }
 
     fn count_work(&self, counts: &mut WorkCounts) {
@@ -424,5 +459,6 @@ impl Collector for Dtm {
     fn report_health(&self, report: &mut Report) {
         self.stats.instances.report_health(report);
         report.conditions.extend(self.stats.failing.condition(std::time::Instant::now()));
+        report.conditions.extend(self.admission.condition());
     }
 }

@@ -1,8 +1,11 @@
 //! Transactions as clients request them, driven to their end without any I/O.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use saga_core::{Answer, Branch, Status, Step, Target, TransType, Transaction};
+use saga_core::{
+    Answer, Branch, Callback, Destination, Estimate, Priority, Status, Step, Target, TransType, Transaction,
+};
 use serde_json::{Value, json};
 use types::Rng;
 
@@ -87,7 +90,7 @@ fn after_a_fork_no_operator_reverses_a_decision_or_decides_for_a_sender() {
         open.resume_forward().unwrap();
         assert!(!open.needs_decision() && open.resume_backward().is_err());
     }
-    let mut message = transaction("msg", 1, json!({ "query_prepared": "http://q/" }), Status::Prepared);
+    let mut message = prepared_message();
     assert!(message.resume_backward().is_err());
     message.resume_forward().unwrap();
     assert_eq!(run(&mut message, |_, _| refusal()), "c@35");
@@ -95,7 +98,8 @@ fn after_a_fork_no_operator_reverses_a_decision_or_decides_for_a_sender() {
 
 #[test]
 fn after_a_fork_an_operator_decides_a_prepared_message_whose_sender_cannot_be_asked() {
-    let mut dropped = transaction("msg", 1, json!({}), Status::Prepared);
+    // Release 0.8.0 stored such messages.
+    let mut dropped = Transaction { check_back: Callback::default(), ..prepared_message() };
     assert!(dropped.needs_decision());
     let mut delivered = dropped.clone();
     dropped.resume_backward().unwrap();
@@ -123,22 +127,76 @@ fn abandoned_tcc_and_xa_transactions_roll_back() {
 
 #[test]
 fn a_check_back_is_repeated_until_its_answer_is_definite() {
-    let mut message = transaction("msg", 1, json!({}), Status::Prepared);
+    let mut message = prepared_message();
     let calls = run(&mut message, |_, count| if count < 200 { error() } else { Answer::Success });
     assert!(calls.starts_with("c@35 c@45 c@65 ") && calls.ends_with("c@117065 f0@117065"), "{calls}");
     assert_eq!(message.status, Status::Succeed);
 
-    let mut message = transaction("msg", 1, json!({}), Status::Prepared);
+    let mut message = prepared_message();
     assert_eq!(run(&mut message, |_, _| refusal()), "c@35");
     assert_eq!(message.status, Status::Failed);
 }
 
 #[test]
 fn a_late_check_back_does_not_undo_a_submit() {
-    let mut message = transaction("msg", 1, json!({}), Status::Prepared);
+    let mut message = prepared_message();
     message.submit(TransType::Msg, 60).unwrap();
     message.advance(&[(Target::CheckBack, refusal())], 0);
     assert_eq!(run(&mut message, |_, _| Answer::Success), "f0@60");
+}
+
+#[test]
+fn a_queued_call_is_no_longer_due_after_a_stop_a_skip_or_the_time_out() {
+    let saga = transaction("saga", 2, json!({ "timeout_to_fail": 2 }), Status::Submitted);
+    let (mut stopped, mut skipped) = (saga.clone(), saga.clone());
+    stopped.force_stop().unwrap();
+    skipped.skip("01", "action", 0).unwrap();
+    let cases = [(&saga, 1999), (&saga, 2000), (&stopped, 0), (&skipped, 0)];
+    assert_eq!(cases.map(|(saga, now)| saga.is_due(Target::Forward(0), now)), [true, false, false, false]);
+}
+
+#[test]
+fn only_the_call_that_a_saga_waits_for_can_be_skipped() {
+    let mut saga = transaction("saga", 2, json!({}), Status::Submitted);
+    saga.advance(&[(Target::Forward(0), Answer::Success)], 0);
+    saga.advance(&[(Target::Forward(1), refusal())], 0);
+    for (branch, op) in [("01", "compensate"), ("02", "action"), ("03", "compensate"), ("02", "cancel")] {
+        assert!(saga.skip(branch, op, 0).is_err(), "{branch} {op}");
+    }
+    for _ in 0..2 {
+        saga.skip("02", "compensate", 0).unwrap();
+    }
+    assert_eq!(run(&mut saga, |_, _| Answer::Success), "u0@0");
+}
+
+#[test]
+fn only_a_first_action_waits_behind_begun_work() {
+    let queued = |transaction: &Transaction| {
+        let call = transaction.call_for(transaction.pending()[0]);
+        (call.priority, call.calls_left)
+    };
+    let mut saga = transaction("saga", 3, json!({}), Status::Submitted);
+    assert_eq!(queued(&saga), (Priority::New, 3));
+    saga.advance(&[(Target::Forward(0), Answer::Success)], 0);
+    assert_eq!(queued(&saga), (Priority::Begun, 2));
+    saga.advance(&[(Target::Forward(1), refusal())], 0);
+    assert_eq!(queued(&saga), (Priority::Begun, 2));
+    let mut tcc = with_branches("tcc");
+    tcc.submit(TransType::Tcc, 0).unwrap();
+    assert_eq!(queued(&tcc), (Priority::Begun, 2));
+}
+
+#[test]
+fn a_saga_is_refused_only_for_a_wait_that_takes_much_of_its_spare_time() {
+    let saga = transaction("saga", 3, json!({}), Status::Submitted);
+    for (wait_ms, call_ms, is_admitted) in
+        [(3500, 1000, true), (3501, 1000, false), (0, 9000, true), (1000, 9000, true), (1001, 9000, false)]
+    {
+        let estimate =
+            Estimate { wait: Duration::from_millis(wait_ms), call_time: Duration::from_millis(call_ms) };
+        let verdict = saga.admit(Duration::from_secs(10), &|_: &Destination| estimate);
+        assert_eq!(verdict.is_ok(), is_admitted, "{estimate:?}");
+    }
 }
 
 /// AllOrNothing, with leaders that die before they record answers and answers that are recorded late.
@@ -204,13 +262,17 @@ fn error() -> Answer {
     Answer::Unknown("status 500".to_owned())
 }
 
-fn transaction(trans_type: &str, steps: usize, mut body: Value, status: Status) -> Transaction {
+pub(crate) fn transaction(trans_type: &str, steps: usize, mut body: Value, status: Status) -> Transaction {
     body["gid"] = "g".into();
     body["trans_type"] = trans_type.into();
     body["steps"] = vec![json!({ "action": "http://a/", "compensate": "http://c/" }); steps].into();
     body["payloads"] = vec!["{}"; steps].into();
     let request: TransRequest = serde_json::from_value(body).unwrap();
     request.to_transaction(status, &Default::default(), 0).unwrap()
+}
+
+fn prepared_message() -> Transaction {
+    transaction("msg", 1, json!({ "query_prepared": "http://q/" }), Status::Prepared)
 }
 
 fn with_branches(trans_type: &str) -> Transaction {

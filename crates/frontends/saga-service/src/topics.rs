@@ -22,7 +22,7 @@ pub(crate) struct Unsubscribed {
     pub messages: Result<u64, ApiError>,
 }
 
-pub(crate) fn has_options(subscriber: &Subscriber) -> bool {
+fn has_options(subscriber: &Subscriber) -> bool {
     subscriber.accept.is_some() || subscriber.timeout.is_some()
 }
 
@@ -63,7 +63,7 @@ pub(crate) async fn unsubscribe(
         topic.departed.retain(|departed| !is_empty(&count(departed)));
         let removed = topic.subscribers.remove(position_of(&before, url)?);
         let messages = count(&removed);
-        let fate = if host.has(Feature::Subscriptions) && topic.hand_over(&removed) {
+        let fate = if topic.hand_over(&removed) {
             "handed_over"
         } else if topic.subscribers.is_empty() {
             "kept"

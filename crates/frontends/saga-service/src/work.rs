@@ -19,7 +19,7 @@ use crate::in_doubt::{self, PREFIX};
 use crate::outlet::to_api;
 use crate::queries::SCAN_MAX;
 use crate::records::{self, OPEN, Records};
-use crate::routes::{self, Dtm};
+use crate::routes::Dtm;
 
 /// The sagas, in the listing of open work.
 pub const WORK: WorkSource = WorkSource { name: "sagas", kind: WorkKind::Saga, model: None };
@@ -73,7 +73,12 @@ pub(crate) fn state(saga: &Transaction) -> WorkState {
 
 fn describe(saga: &Transaction) -> Work {
     let action = |verb, route: &str, effect| {
-        WorkAction::post(verb, &format!("{}{route}", routes::PREFIX), json!({ "gid": saga.gid }), effect)
+        WorkAction::post(
+            verb,
+            &format!("{}{route}", api_types::saga::PREFIX),
+            json!({ "gid": saga.gid }),
+            effect,
+        )
     };
     let retry = action(WorkVerb::Retry, "resetNextCronTime", "Its failed calls are repeated now.");
     let stop = action(WorkVerb::Forget, "forceStop", "It is marked as failed. None of its steps is undone.");

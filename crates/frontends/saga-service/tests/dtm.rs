@@ -1,17 +1,23 @@
 //! dtm's API against a real member, with a service that records its calls.
 
+#[path = "dtm/gids.rs"]
+mod gids;
+#[path = "dtm/queue.rs"]
+mod queue;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use http::{Method, Request, StatusCode};
-use saga_service::{Dtm, TopicOutlet};
+use saga_service::{Dtm, Settings, TopicOutlet};
 use serde_json::{Value, json};
 use service_kit::fork::{OpenWork, ResumeAction};
 use service_kit::outbox::{Call, Destination, Message, Outlet, Queued, Topics};
 use service_kit::testing::{TestCluster, call};
 use service_kit::topics::{Subscriber, Topic};
 use service_kit::{Identity, Route, RouteTable, json};
+use serving::health::Report;
 use serving::http::{Body, full_body};
 use serving::prometheus::{Collector, Text};
 use serving::routes::{Access, Outcome, handler};
@@ -26,7 +32,7 @@ async fn a_saga_that_waits_for_its_result_hears_of_success_and_of_compensation()
         test.calls(),
         ["POST /ok?gid=a+b%26op%3Dx&trans_type=saga&branch_id=01&op=action 7 {\"n\":0}"]
     );
-    assert_eq!(test.post("submit", &saga).await.0, 409);
+    assert_eq!((test.post("submit", &saga).await.0, test.calls().len()), (200, 0));
 
     let (status, answer) = test.post("submit", &test.saga("g", &["ok", "refuse", "ok"])).await;
     assert_eq!((status, &answer["dtm_result"]), (409, &json!("FAILURE")));
@@ -36,9 +42,7 @@ async fn a_saga_that_waits_for_its_result_hears_of_success_and_of_compensation()
         rows.as_array().unwrap().iter().map(|row| row["status"].as_str().unwrap()).collect();
     assert_eq!(statuses, ["succeed", "succeed", "succeed", "failed", "prepared", "prepared"]);
 
-    let mut metrics = Text::default();
-    test.dtm.write_metrics(&mut metrics);
-    assert!(metrics.finish().contains("althing_dtm_calls_total{result=\"failure\"} 1\n"));
+    assert!(test.metrics().contains("althing_dtm_calls_total{result=\"failure\"} 1\n"));
 }
 
 #[sim_test::test]
@@ -73,8 +77,7 @@ async fn the_next_leader_goes_on_without_repeating_recorded_steps() {
     assert_eq!(test.post("submit", &test.saga("g", &["ok", "flaky"])).await.0, 425);
     assert_eq!(test.get("query?gid=g").await["branches"][3]["last_error"], "status 500 \"\"");
 
-    test.cluster.restart_services();
-    test.dtm = start_dtm(&test.cluster);
+    test.restart_with(SETTINGS);
     test.service.is_healthy.store(true, Ordering::SeqCst);
     assert_eq!(
         test.get("resetCronTime?timeout=1").await,
@@ -93,8 +96,7 @@ async fn a_saga_that_was_open_at_a_fork_waits_for_a_decision_while_new_ones_run(
     assert_eq!(test.dtm.in_doubt().unwrap(), [""; 0]);
 
     test.cluster.record_fork(false).await;
-    test.cluster.restart_services();
-    test.dtm = start_dtm(&test.cluster);
+    test.restart_with(SETTINGS);
     test.service.is_healthy.store(true, Ordering::SeqCst);
     assert_eq!(test.post("resetNextCronTime", &old).await.0, 503);
     assert_eq!(test.get("resetCronTime?timeout=1").await["succeed_count"], 0);
@@ -133,10 +135,8 @@ async fn a_fork_stops_a_saga_in_the_middle_of_a_call_and_its_row_shows_the_doubt
 async fn after_a_fork_a_gid_without_a_record_is_not_said_to_have_failed() {
     let mut test = Test::start().await;
     test.cluster.record_fork(true).await;
-    test.cluster.restart_services();
     // Reaches back to the fork, whatever time that has.
-    let retention = Duration::from_secs(u32::MAX.into());
-    test.dtm = Dtm::start(&test.cluster.host, retention, Arc::new(|| None), |_, _, _, _| Ok(0));
+    test.restart_with(Settings { gid_retention: Duration::from_secs(u32::MAX.into()), ..SETTINGS });
     let request = json!({ "gid": "lost", "trans_type": "xa", "branch_id": "01", "url": test.url("ok") });
     for route in ["registerBranch", "submit", "abort"] {
         let (status, answer) = test.post(route, &request).await;
@@ -167,11 +167,10 @@ async fn registered_branches_follow_the_decision() {
         ] {
             assert_eq!(test.post(route, body).await.0, 200, "{route} {body}");
         }
-        for (route, body) in
-            [("registerBranch", &branch), ("prepare", &global), ("submit", &global), ("abort", &global)]
-        {
+        for (route, body) in [("registerBranch", &branch), ("prepare", &global), ("abort", &global)] {
             assert_eq!(test.post(route, body).await.0, 409, "{route} {body}");
         }
+        assert_eq!(test.post("submit", &global).await.0, if decision == "submit" { 200 } else { 409 });
         let method = if trans_type == "xa" { "POST" } else { "GET" };
         assert_eq!(
             test.calls(),
@@ -235,7 +234,7 @@ async fn a_subscription_keeps_dtms_rules_until_it_is_given_others() {
         outlet.call(Call { subscriber: &subscriber(), number, message: &message, is_extra: false }).await
     };
     test.get(&subscribe).await;
-    assert_eq!((subscriber().accept, subscriber().timeout().as_secs()), (None, 3));
+    assert_eq!((subscriber().accept, subscriber().timeout), (None, None));
     for (bad, complaint) in [("", "already"), ("&accept=3xx", "2xx or dtm"), ("&timeout=601", "1 to 600")] {
         assert!(test.get(&format!("{subscribe}{bad}")).await["message"].to_string().contains(complaint));
     }
@@ -438,6 +437,7 @@ async fn the_headers_of_a_submit_replace_those_of_the_prepare() {
     let test = Test::start().await;
     let mut message = test.saga("g", &["ok"]);
     (message["trans_type"], message["payloads"]) = (json!("msg"), json!([null]));
+    message["query_prepared"] = test.url("ok").into();
     for (route, headers) in
         [("prepare", json!({ "X-Tenant": "old" })), ("submit", json!({ "x-tenant": "new" }))]
     {
@@ -455,8 +455,14 @@ fn message(body: &str) -> Message {
         .expect("a message")
 }
 
-fn start_dtm(cluster: &TestCluster) -> Arc<Dtm> {
-    Dtm::start(&cluster.host, Duration::from_secs(3600), Arc::new(|| None), |_, _, _, _| Ok(BACKLOG))
+const SETTINGS: Settings = Settings {
+    record_retention: Duration::from_secs(3600),
+    gid_retention: Duration::from_secs(3600),
+    destination_calls_max: 64,
+};
+
+fn start_dtm(cluster: &TestCluster, settings: Settings) -> Arc<Dtm> {
+    Dtm::start(&cluster.host, settings, Arc::new(|| None), |_, _, _, _| Ok(BACKLOG))
 }
 
 /// `/moved` redirects, `/moved-away` does so to another name of this host, `/refuse` answers 409, `/accepted` 202, `/flaky` 500 until it is healthy, and anything else 200.
@@ -530,7 +536,44 @@ impl Test {
         let service = Arc::new(Service::default());
         let routes = vec![Route::fallback("/", Access::Public, handler(&service, Service::answer))];
         let address = service_host.serve(service_host.table(routes)).await.to_string();
-        Test { dtm: start_dtm(&cluster), cluster, service, address, _service_host: service_host }
+        Test { dtm: start_dtm(&cluster, SETTINGS), cluster, service, address, _service_host: service_host }
+    }
+
+    fn restart_with(&mut self, settings: Settings) {
+        self.cluster.restart_services();
+        self.dtm = start_dtm(&self.cluster, settings);
+    }
+
+    /// A member that makes one call at a time, and whose first call hangs until the service is healthy.
+    async fn start_blocked() -> Test {
+        let mut test = Test::start().await;
+        test.restart_with(Settings { destination_calls_max: 1, ..SETTINGS });
+        assert_eq!(test.submit("blocker", &["slow", "ok"], None).await, 200);
+        service_kit::testing::until(async || !test.calls().is_empty()).await;
+        test
+    }
+
+    /// Does not wait for the result.
+    async fn submit(&self, gid: &str, actions: &[&str], timeout: Option<u32>) -> u16 {
+        let mut saga = self.saga(gid, actions);
+        (saga["wait_result"], saga["timeout_to_fail"]) = (false.into(), timeout.into());
+        self.post("submit", &saga).await.0
+    }
+
+    async fn new_gid(&self) -> String {
+        self.get("newGid").await["gid"].as_str().expect("a gid").to_owned()
+    }
+
+    fn metrics(&self) -> String {
+        let mut metrics = Text::default();
+        self.dtm.write_metrics(&mut metrics);
+        metrics.finish()
+    }
+
+    fn is_overloaded(&self) -> bool {
+        let mut report = Report::default();
+        self.dtm.report_health(&mut report);
+        report.conditions.iter().any(|condition| condition.name == "sagas_overloaded")
     }
 
     fn subscribers(&self) -> Vec<Subscriber> {

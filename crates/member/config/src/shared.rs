@@ -43,7 +43,7 @@ const MUST_AGREE: [(&str, Form); 8] = [
     ("prefix-quotas", Form::PrivateList),
 ];
 
-const SHOULD_AGREE: [(&str, Form); 20] = [
+const SHOULD_AGREE: [(&str, Form); 22] = [
     ("agent-deregister-after", Form::Duration),
     ("archive-retention", Form::Duration),
     ("auth-token-ttl", Form::Seconds),
@@ -60,8 +60,10 @@ const SHOULD_AGREE: [(&str, Form); 20] = [
     ("enable-grpc-gateway", Form::Switch),
     ("encryption-key-file", Form::Presence),
     ("heartbeat-interval", Form::Millis),
+    ("id-retention", Form::Seconds),
     ("quota-backend-bytes", Form::Size),
     ("replace-dead-after", Form::Duration),
+    ("saga-calls-per-destination", Form::Size),
     ("saga-retention", Form::Seconds),
     ("transaction-retention", Form::Seconds),
 ];

@@ -86,7 +86,7 @@ const SERVICES: [(&str, OnFork, Start); 14] = [
             let registry = shared.registry(context).clone();
             let dtm = saga_service::Dtm::start(
                 &context.host,
-                shared.options.saga_retention,
+                shared.options.sagas,
                 Arc::new(move || registry.catalog()),
                 transaction_service::stored_backlog,
             );

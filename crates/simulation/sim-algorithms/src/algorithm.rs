@@ -6,7 +6,8 @@ use sim_kernel::schedule::{Fault, MemberChange};
 
 use crate::report::{Figure, Statistics};
 use crate::{
-    archive, balancer, commit, ensemble, eventual, gossip, locks, pow, queue, sagas, shard, tx_recovery,
+    archive, balancer, commit, ensemble, eventual, gossip, locks, pow, queue, saga_queue, sagas, shard,
+    tx_recovery,
 };
 
 /// An algorithm that the simulator runs besides the consensus protocols.
@@ -42,11 +43,13 @@ pub enum Algorithm {
     Queue,
     /// The recovery of transactions, against databases.
     TxRecovery,
+    /// The queue of the sagas' calls, under overload.
+    SagaQueue,
 }
 
 impl Algorithm {
     /// All of them.
-    pub const ALL: [Algorithm; 15] = [
+    pub const ALL: [Algorithm; 16] = [
         Algorithm::TwoPhase,
         Algorithm::ThreePhase,
         Algorithm::TwoPhaseClassic,
@@ -62,6 +65,7 @@ impl Algorithm {
         Algorithm::Archive,
         Algorithm::Queue,
         Algorithm::TxRecovery,
+        Algorithm::SagaQueue,
     ];
 
     /// Its name on the command line and in traces.
@@ -82,6 +86,7 @@ impl Algorithm {
             Algorithm::Archive => "archive",
             Algorithm::Queue => "queue",
             Algorithm::TxRecovery => "tx-recovery",
+            Algorithm::SagaQueue => "saga-queue",
         }
     }
 
@@ -109,7 +114,8 @@ impl Algorithm {
             | Algorithm::Balancer
             | Algorithm::Archive
             | Algorithm::Queue
-            | Algorithm::TxRecovery => 9,
+            | Algorithm::TxRecovery
+            | Algorithm::SagaQueue => 9,
             _ => 100,
         }
     }
@@ -128,6 +134,7 @@ impl Algorithm {
             Algorithm::Archive => &archive::INVARIANTS,
             Algorithm::Queue => &queue::INVARIANTS,
             Algorithm::TxRecovery => &tx_recovery::INVARIANTS,
+            Algorithm::SagaQueue => &saga_queue::INVARIANTS,
             _ => &commit::INVARIANTS,
         }
     }
@@ -146,6 +153,7 @@ impl Algorithm {
             Algorithm::Archive => archive::figures(statistics),
             Algorithm::Queue => queue::figures(statistics),
             Algorithm::TxRecovery => tx_recovery::figures(statistics),
+            Algorithm::SagaQueue => saga_queue::figures(statistics),
             _ => commit::figures(statistics),
         }
     }
@@ -168,9 +176,10 @@ impl Algorithm {
     ///
     /// A participant has the only copy of its records, so no commit protocol survives their loss. Gossip uses no disk, and the
     /// disk of a miner or a replica only loses what was not synced. Session timeouts assume clocks that run alike. Only an
-    /// eventually consistent keyspace loses whole disks. It and the balancer change their members. The queues share a model of a log, and no network.
+    /// eventually consistent keyspace loses whole disks. It and the balancer change their members. The queues share a model of a log, and no network;
+    /// nor has the queue of the sagas' calls one.
     pub fn supports(self, fault: &Fault) -> bool {
-        if self == Algorithm::Queue {
+        if matches!(self, Algorithm::Queue | Algorithm::SagaQueue) {
             return matches!(fault, Fault::Pause { .. } | Fault::Crash { rot: 0, .. });
         }
         let has_disk = !matches!(

@@ -25,6 +25,7 @@ mod queue;
 mod replicated;
 mod report;
 mod run;
+mod saga_queue;
 mod sagas;
 mod shard;
 mod simulation;

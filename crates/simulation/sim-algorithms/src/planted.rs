@@ -49,6 +49,12 @@ pub enum Planted {
     SilenceIsSuccess,
     /// A saga's coordinator that is restored goes on as if nothing was lost.
     ForkIgnored,
+    /// A saga's coordinator makes a queued call without looking at the record again.
+    TurnTrustsItsPlan,
+    /// A saga's coordinator stores every saga, however long its queue is.
+    EverySagaIsAdmitted,
+    /// The calls of begun sagas wait behind new sagas.
+    BegunSagasWaitInLine,
     /// The gateway's hash of a key depends on the number of backends, as with `hash % n`.
     HashDependsOnPoolSize,
     /// The gateway does not tell its pools that a backend is down.

@@ -15,6 +15,7 @@ use crate::gossip::{self, Gossip};
 use crate::pow::{self, Pow};
 use crate::queue::{self, Queues};
 use crate::replicated::{self, Group};
+use crate::saga_queue::{self, SagaQueue};
 use crate::sagas::{self, Sagas};
 use crate::shard::Frontend;
 use crate::simulation::{Simulation, System};
@@ -45,6 +46,7 @@ pub fn run(options: &Options, seed: u64, recorder: Recorder) -> Report {
         Algorithm::Balancer => run_system::<Balancer>(options, seed, recorder),
         Algorithm::Archive => run_system::<Archive>(options, seed, recorder),
         Algorithm::Queue => run_system::<Queues>(options, seed, recorder),
+        Algorithm::SagaQueue => run_system::<SagaQueue>(options, seed, recorder),
         Algorithm::TxRecovery => run_system::<TxRecovery>(options, seed, recorder),
         _ => run_system::<Commit>(options, seed, recorder),
     }
@@ -73,6 +75,7 @@ pub fn schedule_of(options: &Options, seed: u64) -> Schedule {
         Algorithm::Balancer => balancer::schedule(seed, nodes),
         Algorithm::Archive => archive::schedule(seed, nodes),
         Algorithm::Queue => queue::schedule(seed, nodes),
+        Algorithm::SagaQueue => saga_queue::schedule(seed, nodes),
         Algorithm::TxRecovery => tx_recovery::schedule(seed, nodes),
         _ => commit::schedule(seed, nodes),
     };

@@ -22,6 +22,8 @@ mod eventual;
 mod pow;
 #[path = "seeds/queue.rs"]
 mod queue;
+#[path = "seeds/saga_queue.rs"]
+mod saga_queue;
 #[path = "seeds/services.rs"]
 mod services;
 #[path = "seeds/tx_recovery.rs"]

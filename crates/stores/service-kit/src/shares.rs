@@ -30,6 +30,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const CONSUL_KEYS: &str = "registry/kv/v1/entry/";
 const CATALOG: &str = "registry/catalog/v1/";
 const SAGAS: &str = "dtm/transactions/";
+/// What remains of finished sagas. It counts for their share and is never refused, so new sagas give way to it.
+const SAGA_GIDS: &str = "dtm/gid";
 const IDEMPOTENCY_KEYS: &str = "gateway/v1/idempotency/";
 
 #[rustfmt::skip]
@@ -205,7 +207,9 @@ impl Usage {
         // The engine keeps a key both in its index and in its history.
         let bytes = times * ((2 * row.key.len() + row.value.len()) as i64 + ROW_OVERHEAD_BYTES);
         self.total += bytes;
-        let Some(index) = share_of(&row.key) else { return };
+        let counts_as =
+            if row.key.starts_with(SAGA_GIDS.as_bytes()) { SAGAS.as_bytes() } else { &row.key[..] };
+        let Some(index) = share_of(counts_as) else { return };
         self.by_share[index] += bytes;
         if let Some(owner) = SHARES[index].owner_of(&row.value) {
             let key = (index, owner);
@@ -396,6 +400,17 @@ mod tests {
         assert!(counts[1] > 1000 && counts[19] == 0, "{counts:?}");
         assert!(fill_as("b/0") > 1000);
         assert!(usage.total < 5_000_000);
+    }
+
+    #[test]
+    fn remembered_gids_fill_the_share_of_sagas_and_leave_room_for_others() {
+        let mut usage = Usage::default();
+        let gid =
+            KeyValue { key: "dtm/gids/g".into(), value: vec![b' '; 1000].into(), ..KeyValue::default() };
+        usage.add(&gid, 700);
+        let is_full =
+            |prefix: &str| usage.refusal(share_of(prefix.as_bytes()).unwrap(), None, 1_000_000).is_some();
+        assert_eq!([SAGAS, CATALOG].map(is_full), [true, false]);
     }
 
     #[test]

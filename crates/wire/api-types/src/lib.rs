@@ -22,6 +22,7 @@ pub mod placement;
 pub mod rdb;
 pub mod reshard;
 pub mod rings;
+pub mod saga;
 pub mod upgrade;
 pub mod work;
 

@@ -88,7 +88,7 @@ def transact(members: list[str], key: str) -> None:
 
 def dtmcli(members: list[str], key: str) -> None:
     """One saga at a time, which is not submitted again once it has been acknowledged. So a lost saga stops the application."""
-    from dtmcli import saga, utils
+    from dtmcli import saga
 
     calls: queue.SimpleQueue[str] = queue.SimpleQueue()
     service = serve(members, calls.put)
@@ -101,9 +101,7 @@ def dtmcli(members: list[str], key: str) -> None:
         transaction = saga.Saga(f"http://{next(turns)}/api/dtmsvr", f"{key}-{finished}")
         for step in steps:
             transaction.add({}, f"http://{service}{step}", f"http://{service}/undo")
-        # A repeat is refused once the saga has ended.
-        with suppress(utils.DTMFailureError):
-            transaction.submit()
+        transaction.submit()
         for step in steps:
             # A step may be called again, which its barrier would ignore.
             while calls.get() != step:

@@ -41,7 +41,7 @@ ANSWERS = {
     "error": [(500, ""), (404, ""), (201, "")],
 }
 OUTCOMES = [f"{kind} {status}" for kind in ("saga", "concurrent_saga", "tcc", "xa", "msg") for status in ("succeed", "failed")]
-OUTCOMES += [*ANSWERS, "retry limit", "timed out", "sender asked", "sender not asked", "result awaited"]
+OUTCOMES += [*ANSWERS, "retry limit", "timed out", "sender asked", "prepare refused", "result awaited"]
 cases: dict[str, "Case"] = {}
 
 
@@ -171,13 +171,14 @@ class Case:
         routes = self.rng.choice([["submit"], ["prepare", "submit"], ["prepare", "prepare", "abort"], ["prepare"], ["prepare"]])
         is_abandoned, is_sent = routes == ["prepare"], "abort" not in routes
         self.request |= {"concurrent": self.chance(0.3), "timeout_to_fail": 1 if is_abandoned else 600}
-        if self.chance(0.7):
+        if "prepare" in routes:
+            if self.chance(0.3):
+                expect(self.post("prepare"), {"http": 400}, "prepare refused")
             self.request["query_prepared"] = self.url("msg", 0)
-            if is_abandoned:
-                is_sent = self.chance(0.5)
-                self.script(("msg", 0), [*self.setbacks(), "done" if is_sent else "refused"])
         if is_abandoned:
-            reached["sender asked" if self.wanted else "sender not asked"] += 1
+            is_sent = self.chance(0.5)
+            self.script(("msg", 0), [*self.setbacks(), "done" if is_sent else "refused"])
+            reached["sender asked"] += 1
         if is_sent:
             self.until_done("action", self.branches, at_once=self.request["concurrent"])
         for route in routes:
@@ -208,7 +209,7 @@ class Case:
                 time.sleep(0.5)
             status = "succeed" if succeeds else "failed"
             expect(self.status(), status, f"{self.kind} {status}")
-            expect(self.post("submit"), FAILURE)
+            expect(self.post("submit"), SUCCESS if succeeds else FAILURE)
             self.compare_calls(succeeds)
         except AssertionError as error:
             error.add_note(f"in {self.request}\nwith the calls {[call for call, _ in self.arrived]}")

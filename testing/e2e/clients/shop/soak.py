@@ -43,6 +43,7 @@ SETTINGS = [
     "--auto-compaction-retention=1m",
     "--transaction-retention=1m",
     "--saga-retention=1m",
+    "--id-retention=1m",
     "--auth-token-ttl=60",
     "--archive-retention=2m",
     "--archive-verify-interval=5m",

@@ -8,14 +8,19 @@ use serde_json::{Value, json};
 use crate::process::{Server, run, text, wait_for};
 
 #[test]
-fn a_saga_waits_for_an_instance_of_its_service_and_can_be_retried_or_stopped() {
+fn a_saga_waits_for_an_instance_of_its_service_and_can_be_retried_skipped_or_stopped() {
     let server = start();
-    for gid in ["retried", "stopped"] {
+    for gid in ["retried", "skipped", "stopped"] {
         assert_eq!(submit(&server, gid, ""), "200");
         let show = || server.client(&["saga", "show", gid, "--json"]);
         wait_for("a failed call", || show().contains("no healthy instance").then_some(()));
     }
     server.client(&["saga", "stop", "stopped"]);
+    assert!(
+        server.client_failure(&["saga", "skip", "skipped", "01", "compensate"]).contains("does not wait")
+    );
+    let shown = server.client(&["saga", "skip", "skipped", "01", "action", "--json"]);
+    assert_eq!(serde_json::from_str::<Value>(&shown).unwrap()["branches"][1]["skipped"], true);
     let open = server.client(&["saga", "list"]);
     assert!(open.contains("retried") && !open.contains("stopped"), "{open}");
 

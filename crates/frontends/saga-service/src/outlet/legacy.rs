@@ -1,28 +1,15 @@
 //! Messages of cluster version 3. Each becomes a submitted `msg` transaction whose gid is the message's id.
 
 use futures_util::future::join_all;
-use saga_core::{RECORD_BYTES_MAX, Status, Transaction};
+use saga_core::{Status, Transaction};
 use service_kit::outbox::{Message, Queued};
-use service_kit::topics::Subscriber;
 use service_kit::{ApiError, Store};
 
 use super::{no_subscribers, to_api};
 use crate::error::DtmError;
-use crate::records::{self, Records};
+use crate::records::{self, Records, Writer};
 use crate::request::{Subscriptions, TransRequest};
 use crate::topics;
-
-/// Each subscriber gets a copy. Half of the record is left for those who subscribe before the delivery.
-pub(super) fn check_size(topic: &str, subscribers: &[Subscriber], body: &str) -> Result<(), ApiError> {
-    let (stored_bytes, bytes_max) = (serde_json::Value::from(body).to_string().len(), RECORD_BYTES_MAX / 2);
-    if subscribers.iter().map(|it| it.url.expose().len() + stored_bytes).sum::<usize>() > bytes_max {
-        return Err(ApiError::invalid(format_args!(
-            "the copies of the message for the subscribers of the topic {topic:?} exceed {} KiB",
-            bytes_max >> 10
-        )));
-    }
-    Ok(())
-}
 
 pub(super) async fn deliver(system: &Store, topic: &str, batch: &[Queued]) -> Result<(), ApiError> {
     // An old copy of the topic must not make a message miss a subscriber.
@@ -46,5 +33,6 @@ async fn submit(
     let request = TransRequest::of_message(&message.id, topic, &message.body.to_string());
     let transaction = request.to_transaction(Status::Submitted, subscriptions, records::stamp())?;
     let transaction = Transaction { owner: message.owner.clone(), ..transaction };
-    Records(system.clone()).create(&transaction).await.map(drop)
+    system.txn(Records(system.clone()).to_write(&transaction, 0, Writer::Client)?).await?;
+    Ok(())
 }

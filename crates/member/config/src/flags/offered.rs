@@ -250,6 +250,16 @@ const SERVICES: &[Flag] = &[
     flag("transaction-retention", "3600", "Althing only: how long a finished transaction's record is kept"),
     flag("saga-retention", "86400", "Althing only: how long a finished saga's record is kept"),
     flag(
+        "id-retention",
+        "604800",
+        "Althing only: how long the id of a finished transaction or saga is kept, so that it does not run again",
+    ),
+    flag(
+        "saga-calls-per-destination",
+        "64",
+        "Althing only: calls of sagas, TCC, XA and messages that one user may have running at one host and port",
+    ),
+    flag(
         "allow-outbound",
         "",
         "Hosts and CIDR ranges that health checks, routes, callbacks and databases may reach, comma-separated",

@@ -34,8 +34,8 @@ pub struct Options {
     pub registry_names: registry_service::Names,
     /// How long the records of finished transactions are kept.
     pub transaction_retention: Duration,
-    /// The same for sagas and dtm's other types.
-    pub saga_retention: Duration,
+    /// Sagas and dtm's other types.
+    pub sagas: saga_service::Settings,
     /// How requests are traced.
     pub traces: TraceSettings,
 }
@@ -57,7 +57,15 @@ impl Options {
                 1,
                 u32::MAX.into(),
             )?),
-            saga_retention: Duration::from_secs(settings.seconds("saga-retention", 1, u32::MAX.into())?),
+            sagas: saga_service::Settings {
+                record_retention: Duration::from_secs(settings.seconds(
+                    "saga-retention",
+                    1,
+                    u32::MAX.into(),
+                )?),
+                gid_retention: Duration::from_secs(settings.seconds("id-retention", 1, u32::MAX.into())?),
+                destination_calls_max: settings.number("saga-calls-per-destination", 1, 4096)?,
+            },
             traces: TraceSettings::from_settings(settings)?,
             etcd: self::etcd::from_settings(settings)?,
         })

@@ -1,17 +1,20 @@
-"""The largest sagas among thousands of open ones, and the most calls at a time."""
+"""The largest sagas among thousands of open ones, the most calls at a time, and more sagas than those calls can finish in time."""
 
+import asyncio
 import itertools
+import re
 import threading
 import time
 from collections import defaultdict
 from contextlib import ExitStack
+from datetime import datetime
 from urllib.parse import parse_qs
 
 from backend import backend
-from crowd import HTTP_OK, Crowd, bystander
+from crowd import HTTP_OK, bystander
 from rig import KIB, OUTAGES, WAIT_SECONDS, each, refused, say
 from starter import wait_until
-from wire import post
+from wire import exchange, post
 
 # Any port of a service creates `system`.
 KEYSPACE, LISTEN, FLAGS = "system", ["dns"], ["--memory-limit=4GiB", "--allow-outbound=127.0.0.1"]
@@ -22,7 +25,17 @@ BRANCHES = 256
 PAYLOAD_BYTES = 1_850
 DESTINATIONS = 9
 CALLS = 512
-STEP_SECONDS = 0.25
+DESTINATION_CALLS = 64
+STEPS = 3
+STEP_SECONDS = 0.5
+TIMEOUT_SECONDS = 6
+# The sagas a second that one destination's calls can finish.
+CAPACITY = DESTINATION_CALLS / (STEPS * STEP_SECONDS)
+# As multiples of the capacity, one after the other.
+LOADS = (0.5, 1.5, 3)
+# The sagas of the first seconds of each load find a shorter queue, and are not counted.
+WARM_UP_SECONDS, COUNTED_SECONDS = 6, 10
+USEFUL_SHARE_MIN = 0.6
 
 
 class Bank:
@@ -50,13 +63,17 @@ def expected(steps=2, payload=0, fails=False):
     return [(path, payload) for path in [f"/do/{it}" for it in range(steps - fails)] + undone * fails]
 
 
-def statuses(member):
+def listed(member):
     found, position = {}, ""
     while True:
         page = member.insist("GET", f"{API}/all?limit=1000&position={position}")
-        found |= {it["gid"]: it["status"] for it in page["transactions"]}
+        found |= {it["gid"]: it for it in page["transactions"]}
         if not (position := page["next_position"]):
             return found
+
+
+def statuses(member):
+    return {gid: it["status"] for gid, it in listed(member).items()}
 
 
 def finished(cluster):
@@ -98,22 +115,53 @@ def size(cluster):
     say("every saga was carried out or undone, in order")
 
 
+def succeeded_in_time(row):
+    if row["status"] != "succeed":
+        return False
+    took = datetime.fromisoformat(row["finish_time"]) - datetime.fromisoformat(row["create_time"])
+    return took.total_seconds() <= TIMEOUT_SECONDS
+
+
+async def offer(ports, address, load):
+    """Submits sagas to the members in turn, at a fixed rate. Returns the reply for each gid, in their order."""
+    rate = load * CAPACITY
+    gids = [f"{load}-{number}" for number in range(int(rate * (WARM_UP_SECONDS + COUNTED_SECONDS)))]
+
+    async def submit(number, gid):
+        await asyncio.sleep(number / rate)
+        request = post(f"{API}/submit", saga(gid, address, STEPS, timeout_to_fail=TIMEOUT_SECONDS))
+        return await exchange(ports[number % len(ports)], request, WAIT_SECONDS, lambda reply: reply.endswith(b"}\n"))
+
+    return dict(zip(gids, await asyncio.gather(*itertools.starmap(submit, enumerate(gids))), strict=True))
+
+
 def overload(cluster):
-    """Each job waits for a saga at a slow service, which gets only so many calls at a time. Sagas are queued, not refused."""
+    """Sagas with a time-out arrive faster than a slow service's calls can finish them. Those that it can finish must succeed in time."""
     slow, quick = Bank(lambda: time.sleep(STEP_SECONDS)), Bank(lambda: None)
     numbers = itertools.count()
     with backend(slow.answer) as address, backend(quick.answer) as other:
 
-        def request(job):
-            return post(f"{API}/submit", saga(str(job), address, wait_result=True))
-
         def run_another():
             return cluster.members[0].ask("POST", f"{API}/submit", saga(f"other{next(numbers)}", other, wait_result=True))
 
-        # As in dtm, repeating a saga that has succeeded is an error that names its status.
-        crowd = Crowd(cluster.ports(), request, HTTP_OK + rb"|HTTP/1.1 409.*succeed", in_doubt=rb"HTTP/1.1 (425|503|504)")
         with bystander("sagas at another service going", run_another, OUTAGES):
-            crowd.run()
-        assert finished(cluster) == dict.fromkeys([*slow.steps, *quick.steps], "succeed")
-    assert all(list(it.items()) == expected() for it in slow.steps.values())
-    crowd.audit(map(int, slow.steps))
+            replies = {load: asyncio.run(offer(cluster.ports(), address, load)) for load in LOADS}
+        finished(cluster)
+    rows, shares = listed(cluster.members[0]), []
+    for load, by_gid in replies.items():
+        turned_away = {gid for gid, reply in by_gid.items() if not reply.startswith(HTTP_OK)}
+        for gid in turned_away:
+            assert re.match(rb"HTTP/1.1 429.*retry-after", by_gid[gid], re.DOTALL), by_gid[gid]
+            assert b"FAILURE" not in by_gid[gid], by_gid[gid]
+        assert not turned_away & {*rows, *slow.steps}, "a refused saga had an effect"
+        assert set(by_gid) - turned_away <= set(rows), "an acknowledged saga is lost"
+        counted = list(by_gid)[int(load * CAPACITY * WARM_UP_SECONDS) :]
+        useful = sum(succeeded_in_time(rows[gid]) for gid in counted if gid in rows)
+        say(f"at {load} times the capacity, {useful} of {len(counted)} sagas succeeded in time")
+        if load < 1:
+            assert not turned_away and useful == len(counted), "sagas failed without overload"
+        else:
+            shares.append(useful / (CAPACITY * COUNTED_SECONDS))
+    # `cargo xtask evidence` records this line.
+    print(f"useful share: {min(shares):.2f}")
+    assert min(shares) >= USEFUL_SHARE_MIN, f"the overloads left {shares} of the capacity"
