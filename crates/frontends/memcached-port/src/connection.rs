@@ -1,31 +1,29 @@
 //! One client: reads its requests, runs them in order, and writes the answers.
 
 use std::collections::VecDeque;
-use std::future::poll_fn;
 use std::io;
-use std::pin::{Pin, pin};
-use std::task::{Context, Poll, Waker};
+use std::pin::pin;
 use std::time::Duration;
 
-use budget::memory::{Buffer, admit_buffer};
-use bytes::{Buf, Bytes, BytesMut};
+use budget::memory::{Buffer, refuse_buffer};
+use bytes::Bytes;
 use etcd_machine::Caller;
 use redis_machine::memcached::{Action, Batch, Operation, Reply, Status};
 use redis_machine::{Request, Rights};
 use redis_store::{Label, rights_from};
 use service_kit::{LoginError, Users};
 use serving::access_log::Client;
-use serving::lifecycle::{RoundTime, RoundTimer, WRITE_DROPPED, count_abandoned_writes, poll_round};
+use serving::lifecycle::{ClientLeft, Delay, Received, RoundTimer, WRITE_DROPPED, count_abandoned_writes};
 use serving::login::PortAuth;
-use serving::{HangupCheck, Peer, SpareBuffers, requests};
+use serving::{ConnectionDriver, Peer, requests};
 use sim_hooks::{knob, reached};
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
 use crate::backend::{Backend, KEYSPACE, Tracing, Unavailable};
 use crate::command::{Command, LoneGet, Protocol};
 use crate::stats::{Call, Class, Ending};
 
-const READ_BYTES: usize = 16 << 10;
+/// What the output keeps of its room once it has been sent.
+const KEPT_BYTES_MAX: usize = 16 << 10;
 /// A batch takes no more requests once it has this many operations.
 const BATCH_OPERATIONS: usize = 1024;
 /// Nothing more is done for a client until it has read this much, so one that does not read holds little memory.
@@ -41,23 +39,14 @@ knob! {
     const COPIED_BYTES_MAX: usize = 128 << 10, simulated: 0..=16;
 }
 
-pub(crate) struct Connection<'c, P, S> {
+pub(crate) struct Connection<'c, P> {
     backend: &'c Backend,
     peer: &'c Peer,
     users: Users,
-    stream: S,
+    driver: ConnectionDriver<'c>,
     protocol: P,
     caller: Caller,
-    input: BytesMut,
-    /// The size of the input's allocation. Its own `capacity` leaves out what has been consumed.
-    input_capacity: usize,
-    spare: SpareBuffers,
     output: Vec<u8>,
-    /// A batch has waited for the log since the last read.
-    has_written: bool,
-    hangup: HangupCheck,
-    /// The connection's latest reading of the clock. It is later than all input that has been decoded, or that is decoded without a wait.
-    round: RoundTime,
     timer: RoundTimer,
 }
 
@@ -68,22 +57,16 @@ enum Flow {
     Close,
 }
 
-impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P, S> {
-    pub(crate) fn new(backend: &'c Backend, stream: S, peer: &'c Peer, input: BytesMut) -> Self {
+impl<'c, P: Protocol> Connection<'c, P> {
+    pub(crate) fn new(backend: &'c Backend, driver: ConnectionDriver<'c>, peer: &'c Peer) -> Self {
         Connection {
             backend,
             peer,
             users: backend.host.users().on_port(peer),
-            stream,
+            driver,
             protocol: P::with_limit(backend.item_bytes()),
             caller: Caller::Nobody,
-            input_capacity: input.capacity(),
-            input,
-            spare: SpareBuffers::default(),
             output: Vec::new(),
-            has_written: false,
-            hangup: HangupCheck::new(backend.host.shutdown().lifecycle(), peer.abandonment.clone()),
-            round: RoundTime::now(),
             timer: RoundTimer::default(),
         }
     }
@@ -91,16 +74,10 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
     /// When the member stops, the requests that have been read are still answered.
     pub(crate) async fn run(mut self) -> io::Result<()> {
         let users = self.users.clone();
-        let mut stopping = pin!(self.backend.host.shutdown().requested());
         self.caller = users.certified(self.peer).unwrap_or(Caller::Nobody);
         let mut is_new = true;
         loop {
-            if self.backend.share.is_spent() && (!self.input.is_empty() || self.protocol.has_pending()) {
-                let share = &self.backend.share;
-                Box::pin(self.hangup.take_turn(share, self.input.len(), &mut self.stream, &mut self.input))
-                    .await;
-                self.round = RoundTime::now();
-            }
+            self.driver.begin_round(self.protocol.has_pending()).await;
             // Looked up anew each time, so that a change of roles reaches open connections.
             if !users.accounts().is_confirmed() {
                 Box::pin(users.accounts().confirm()).await;
@@ -112,8 +89,7 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
             };
             let rights = permissions.map(|permissions| permissions.as_ref().map(rights_from));
             if !is_new && rights.as_ref().is_ok_and(|rights| self.answer_lone_get(rights.as_ref())) {
-                self.flush().await?;
-                if self.read(stopping.as_mut()).await? == Flow::Close {
+                if self.send_and_read().await? == Flow::Close {
                     return Ok(());
                 }
                 continue;
@@ -134,16 +110,10 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
             {
                 return self.flush().await;
             }
-            if is_incomplete || (self.input.is_empty() && !self.protocol.has_pending()) {
-                self.flush().await?;
-                if self.read(stopping.as_mut()).await? == Flow::Close {
-                    return Ok(());
-                }
-            } else {
-                let has_left = self.hangup.left_during_pause(&mut self.stream, &mut self.input).await;
-                reached!("a client has left the rest of a pipeline during a pause", if has_left);
-                // Waits may have added to the input.
-                self.round = RoundTime::now();
+            let needs_input =
+                is_incomplete || (self.driver.input().is_empty() && !self.protocol.has_pending());
+            if needs_input && self.send_and_read().await? == Flow::Close {
+                return Ok(());
             }
         }
     }
@@ -154,9 +124,11 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
         if self.users.accounts().check_contact().is_err() {
             return false;
         }
-        let Some(LoneGet { key, format, end }) = self.protocol.lone_get(&self.input) else { return false };
+        let Some(LoneGet { key, format, end }) = self.protocol.lone_get(self.driver.input()) else {
+            return false;
+        };
         let mut used = Vec::new();
-        let answered = self.backend.read_local(self.round, |state| {
+        let answered = self.backend.read_local(self.driver.round(), |state| {
             let (reply, value) = state.item(key, rights, COPIED_BYTES_MAX.get(), &mut used)?;
             if let Some(value_end) = P::write_reply(&format, key, &reply, &mut self.output) {
                 self.output.extend_from_slice(value);
@@ -175,28 +147,29 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
             }
             _ => self.users.access_log().read(self.as_logged(), key, 1),
         }
-        let duration = self.timer.elapsed(self.round, bytes_out <= BRIEF_VALUE_BYTES);
+        let duration = self.timer.elapsed(self.driver.round(), bytes_out <= BRIEF_VALUE_BYTES);
         let call = Call { bytes_in: key.len(), bytes_out, ..Call::new(Class::Get, Ending::Answered(status)) };
         self.backend.stats.record(self.sender(), &call, duration, None);
-        self.input.clear();
+        self.driver.input_mut().clear();
         true
     }
 
     /// The commands of the complete requests in the input, up to a batch. A login ends it, because it changes the rights.
     fn decode(&mut self, needs_login: bool) -> Vec<Command<P::Format>> {
-        let (mut commands, available) = (Vec::new(), self.input.len());
+        let (mut commands, available) = (Vec::new(), self.driver.input().len());
         while commands.len() < BATCH_OPERATIONS
-            && (commands.is_empty() || available - self.input.len() < BATCH_BYTES.get())
+            && (commands.is_empty() || available - self.driver.input().len() < BATCH_BYTES.get())
             && !matches!(commands.last(), Some(Command::LogIn { .. } | Command::Close))
-            && self.protocol.decode(&mut self.input, needs_login, &mut commands)
+            && self.protocol.decode(self.driver.input_mut(), needs_login, &mut commands)
         {
             if let Some((class, reason)) = self.protocol.take_rejection() {
                 let call = Call::new(class, Ending::Rejected(reason));
                 self.backend.stats.record(self.sender(), &call, Duration::ZERO, None);
             }
         }
-        self.backend.share.spend(commands.len(), available - self.input.len());
-        if self.hangup.has_left() {
+        self.backend.share.spend(commands.len(), available - self.driver.input().len());
+        if self.driver.has_left() {
+            reached!("a client has left the rest of a pipeline during a pause", if !commands.is_empty());
             commands.iter_mut().for_each(drop_if_awaited::<P>);
         }
         commands
@@ -246,7 +219,7 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
                     if let Some(end) = P::write_reply(&format, &operation.key, &reply, &mut self.output) {
                         match &reply.item.value[..] {
                             value if value.len() > COPIED_BYTES_MAX.get() => {
-                                Box::pin(self.flush_with(value)).await?
+                                Box::pin(self.driver.send(&mut self.output, value, WRITE_TIMEOUT)).await?
                             }
                             value => self.output.extend_from_slice(value),
                         }
@@ -278,7 +251,7 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
         rights: Option<Rights>,
         operations: Vec<Operation>,
         quiet_keys: Vec<Bytes>,
-        awaited_writes: impl Fn() -> usize,
+        awaited_writes: impl FnOnce() -> usize,
         tracing: &mut Tracing,
     ) -> Result<Vec<Reply>, Unavailable> {
         self.users.accounts().check_contact().map_err(Unavailable::of)?;
@@ -290,9 +263,10 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
         let class = first_write.map_or(Class::Get, |operation| Class::of(&operation.action));
         let label = Label { operation: class.label(), client: self.peer.address.ip() };
         let is_read = first_write.is_none();
-        self.has_written |= !is_read;
         let request = Request::Memcached(Batch { rights, quota_bytes: 0, operations });
-        if is_read && let Some(outcome) = backend.read_local(self.round, |state| state.batch(&request, 0)) {
+        if is_read
+            && let Some(outcome) = backend.read_local(self.driver.round(), |state| state.batch(&request, 0))
+        {
             backend.note_used(outcome.used);
             return Ok(outcome.memcached);
         }
@@ -300,28 +274,16 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
             unreachable!("it is unchanged")
         };
         let bytes_each = operations.iter().map(value_bytes).sum::<usize>() / operations.len().max(1);
-        if self.hangup.begin_writes(bytes_each)
-            && let count @ 1.. = awaited_writes()
-        {
-            count_abandoned_writes(count);
-            return Err(Unavailable::of(WRITE_DROPPED));
-        }
-        let abandoned = async {
-            let (is_leaderless, is_congested) = (|| backend.is_leaderless(), || backend.is_congested());
-            self.hangup.abandoned(&mut self.stream, &mut self.input, is_leaderless, is_congested).await;
-            match awaited_writes() {
-                0 => std::future::pending().await,
-                count => count_abandoned_writes(count),
-            }
-        };
-        tokio::select! {
-            biased;
-            replies = backend.run(rights, operations, quiet_keys, label, tracing) => replies,
-            () = abandoned => {
-                reached!("a client leaves while its request waits");
-                Err(Unavailable::of(WRITE_DROPPED))
-            }
-        }
+        // The input may hold further writes, which ask for no reply. Their client has not given up in a queue.
+        let has_more_input = !self.driver.input().is_empty();
+        let delay = || Delay::of(backend.is_leaderless(), !has_more_input && backend.is_congested());
+        let awaited_writes = awaited_writes();
+        let run = pin!(backend.run(rights, operations, quiet_keys, label, tracing));
+        self.driver.watch(bytes_each, awaited_writes > 0).run(run, delay).await.unwrap_or_else(|left| {
+            reached!("a client leaves while its request waits", if left == ClientLeft::WhileWaiting);
+            count_abandoned_writes(awaited_writes);
+            Err(Unavailable::of(WRITE_DROPPED))
+        })
     }
 
     /// Records the first of `operations`, which have got `replies`, or else all of them as failed.
@@ -333,8 +295,7 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
     ) where
         P::Format: 'o,
     {
-        let now = RoundTime::now();
-        let duration = now.since(std::mem::replace(&mut self.round, now));
+        let duration = self.driver.end_round();
         let mut trace = tracing.shared;
         if replies.is_none() {
             tracing.span.fail("unavailable");
@@ -421,81 +382,22 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
         Flow::Close
     }
 
-    async fn read(&mut self, stopping: Pin<&mut impl Future<Output = ()>>) -> io::Result<Flow> {
-        // A client that never pauses would always win the race below.
-        if self.backend.host.shutdown().is_requested() {
-            reached!("a request is answered during a stop");
-            return Ok(Flow::Close);
-        }
-        self.input.reserve(READ_BYTES);
-        self.input_capacity = self.input_capacity.max(self.input.capacity());
-        let capacity = self.input_capacity;
-        let is_spare = capacity > SpareBuffers::IDLE_BYTES_MAX && self.input.len() < READ_BYTES;
-        let _held = match self.input.len() < READ_BYTES {
-            true => Buffer::of(capacity),
-            false => match admit_buffer(capacity, "a memcached request") {
-                Ok(held) => held,
-                Err(shortage) => {
-                    P::write_shortage(&shortage.to_string(), &mut self.output);
-                    return Box::pin(self.flush()).await.map(|()| Flow::Close);
-                }
-            },
-        };
-        tokio::select! {
-            biased;
-            read = poll_fn(|cx| poll_round(&mut self.stream, &mut self.input, cx)) => {
-                let (count, time) = read?;
-                self.round = time;
-                self.backend.share.spend_on_read(count);
-                if std::mem::take(&mut self.has_written) {
-                    // The next read registers this task's waker.
-                    let cx = &mut Context::from_waker(Waker::noop());
-                    let len = self.input.len();
-                    serving::read_arrived(&mut self.stream, &mut self.input, count, cx);
-                    if self.input.len() > len {
-                        self.round = RoundTime::now();
-                    }
-                    self.input_capacity = self.input_capacity.max(self.input.capacity());
-                }
-                Ok(if count == 0 { Flow::Close } else { Flow::Continue })
-            }
-            () = stopping => Ok(Flow::Close),
-            () = poll_fn(|cx| self.spare.poll_due(cx, capacity)), if is_spare => {
-                self.input = BytesMut::from(&self.input[..]);
-                self.input_capacity = 0;
-                Ok(Flow::Continue)
+    /// Sends the output, and waits for more input.
+    async fn send_and_read(&mut self) -> io::Result<Flow> {
+        self.flush().await?;
+        match self.driver.read().await? {
+            Received::Input => Ok(Flow::Continue),
+            Received::End => Ok(Flow::Close),
+            Received::TooMuch => {
+                P::write_shortage(&refuse_buffer("a memcached request").to_string(), &mut self.output);
+                Box::pin(self.flush()).await.map(|()| Flow::Close)
             }
         }
     }
 
-    fn flush(&mut self) -> impl Future<Output = io::Result<()>> {
-        self.flush_with(&[])
-    }
-
-    /// Sends the output, and then `value`.
-    async fn flush_with(&mut self, value: &[u8]) -> io::Result<()> {
-        if self.output.is_empty() && value.is_empty() {
-            return Ok(());
-        }
-        {
-            let mut write = pin!(async {
-                match value {
-                    [] => self.stream.write_all(&self.output).await?,
-                    _ => self.stream.write_all_buf(&mut Buf::chain(&self.output[..], value)).await?,
-                }
-                self.stream.flush().await
-            });
-            // The socket nearly always has room, and a timer costs a look at the clock.
-            match poll_fn(|cx| Poll::Ready(write.as_mut().poll(cx))).await {
-                Poll::Ready(written) => written?,
-                Poll::Pending => {
-                    let _held = Buffer::of(self.input_capacity + self.output.capacity());
-                    tokio::time::timeout(WRITE_TIMEOUT, write).await??;
-                }
-            }
-        }
-        self.output.clear();
-        self.output.shrink_to(READ_BYTES);
+    async fn flush(&mut self) -> io::Result<()> {
+        self.driver.send(&mut self.output, &[], WRITE_TIMEOUT).await?;
+        self.output.shrink_to(KEPT_BYTES_MAX);
         Ok(())
     }
 }
@@ -515,7 +417,6 @@ fn drop_if_awaited<P: Protocol>(command: &mut Command<P::Format>) {
 }
 
 /// How many of these commands are writes. 0 if one of those asks for no reply: it must run, and so must all before it.
-#[cold]
 fn awaited_writes<P: Protocol>(
     first: (&Operation, &P::Format),
     following: &VecDeque<Command<P::Format>>,

@@ -4,14 +4,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use keyspaces::Keyspaces;
 use service_kit::{DEFAULT, Host};
 use serving::health::Report;
 use serving::prometheus::{Collector, Text as Page};
 use serving::requests::Client;
 use serving::routes::Pending;
-use serving::{Handler, Peer, Stream};
+use serving::{ConnectionDriver, Handler, Peer, Stream};
 use tokio::io::AsyncReadExt;
 
 use crate::backend::Backend;
@@ -54,8 +53,8 @@ impl Memcached {
             default.caught_up().await.map_err(io::Error::other)?;
             stream.read_u8().await
         };
-        let input = tokio::select! {
-            byte = first_byte => BytesMut::from(&[byte?][..]),
+        let first_byte = tokio::select! {
+            byte = first_byte => byte?,
             () = backend.host.shutdown().requested() => return Ok(()),
         };
         if backend.is_cut_off() {
@@ -65,9 +64,11 @@ impl Memcached {
             backend.stats.record(Client::at(peer.address.ip()), &call, Duration::ZERO, None);
             return Ok(());
         }
-        match input[0] {
-            binary::MAGIC => Connection::<Binary, _>::new(backend, stream, peer, input).run().await,
-            _ => Connection::<Text, _>::new(backend, stream, peer, input).run().await,
+        let driver = ConnectionDriver::new(stream, &[first_byte], peer, backend.host.shutdown().lifecycle());
+        let driver = driver.with_share(&backend.share);
+        match first_byte {
+            binary::MAGIC => Connection::<Binary>::new(backend, driver, peer).run().await,
+            _ => Connection::<Text>::new(backend, driver, peer).run().await,
         }
     }
 }

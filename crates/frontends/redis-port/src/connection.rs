@@ -1,18 +1,17 @@
 //! One connection's loop: read, run what has arrived, write.
 
 use std::future::poll_fn;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use budget::memory::{Buffer, refuse_buffer};
+use budget::memory::refuse_buffer;
 use futures_util::future::join;
 use redis_machine::Request;
 use redis_store::{Answer, Mode, Receipt};
-use serving::lifecycle::{RoundTime, count_abandoned_writes, poll_round};
-use serving::{HangupCheck, SpareBuffers, Stream};
+use serving::ConnectionDriver;
+use serving::lifecycle::{ClientLeft, Delay, RoundTime, count_abandoned_writes};
 use sim_hooks::{planted, reached};
-use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::{timeout, timeout_at};
 use trace_spans::Span;
 
@@ -38,57 +37,32 @@ const STALL_MAX: Duration = Duration::from_secs(10);
 /// Reading never pauses instead: that would hide the client's departure, and an element would be popped for it.
 const INPUT_BYTES_MAX: usize = 1 << 30;
 
-const READ_BYTES: usize = 16 << 10;
-
-/// The input and the output shrink to this as soon as they are empty.
-const KEPT_BYTES_MAX: usize = SpareBuffers::KEPT_BYTES_MAX / 2;
+/// The output shrinks to this as soon as it is empty, so that the connection may keep it for the next large reply.
+const KEPT_BYTES_MAX: usize = 256 << 10;
 
 /// The connection is broken, or its client must go.
 struct Gone;
 
-pub(crate) struct Connection {
-    stream: Box<dyn Stream>,
+pub(crate) struct Connection<'a> {
+    driver: ConnectionDriver<'a>,
     session: Session,
     parser: Parser,
     /// A refused command that is still arriving.
     oversized: Option<Oversized>,
-    input: Vec<u8>,
-    /// What arrived while a write waited for a leader.
-    read_ahead: Vec<u8>,
-    hangup: HangupCheck,
     /// The waker that the client's mailbox has.
     mail_waker: Option<Waker>,
-    /// Counts the capacity of the input and of the output, the chunks, and an open transaction.
-    held: Buffer,
-    spare: SpareBuffers,
-    /// How much of the session's first chunk, or else of its output, has been written.
-    sent: usize,
-    needs_flush: bool,
     was_stalled: bool,
-    /// A batch has waited for the log since the last read.
-    has_written: bool,
-    /// The client sends no more.
-    has_ended: bool,
 }
 
-impl Connection {
-    pub(crate) fn new(stream: Box<dyn Stream>, session: Session, hangup: HangupCheck) -> Connection {
+impl<'a> Connection<'a> {
+    pub(crate) fn new(driver: ConnectionDriver<'a>, session: Session) -> Self {
         Connection {
-            stream,
+            driver,
             session,
             parser: Parser::default(),
             oversized: None,
-            input: Vec::new(),
-            read_ahead: Vec::new(),
-            hangup,
             mail_waker: None,
-            held: Buffer::default(),
-            spare: SpareBuffers::default(),
-            sent: 0,
-            needs_flush: false,
             was_stalled: false,
-            has_written: false,
-            has_ended: false,
         }
     }
 
@@ -107,12 +81,10 @@ impl Connection {
             departures.clear();
         }
         let is_delivered = is_orderly && self.drain(0).await.is_ok();
-        let Connection { session, mut stream, has_ended, .. } = self;
+        let Connection { session, driver, .. } = self;
         let close = async move {
-            match is_delivered {
-                true if has_ended => _ = timeout(STALL_MAX, stream.shutdown()).await,
-                true => serving::lifecycle::close(stream).await,
-                false => {}
+            if is_delivered {
+                driver.close().await;
             }
         };
         let forget = async {
@@ -124,16 +96,9 @@ impl Connection {
 
     async fn converse(&mut self) -> Result<(), Gone> {
         loop {
-            if self.session.hub.share.is_spent() && !self.input.is_empty() {
-                let share = &self.session.hub.share;
-                Box::pin(self.hangup.take_turn(
-                    share,
-                    self.input.len(),
-                    &mut self.stream,
-                    &mut self.read_ahead,
-                ))
-                .await;
-                self.session.round = RoundTime::now();
+            self.driver.begin_round(false).await;
+            if !self.driver.input().is_empty() {
+                self.session.round = self.driver.round();
             }
             let was_blocked = self.session.blocked.is_some();
             if was_blocked {
@@ -148,7 +113,7 @@ impl Connection {
                 if self.session.has_standing_request() {
                     return Ok(());
                 }
-                if !self.input.is_empty() {
+                if !self.driver.input().is_empty() {
                     self.session.refuse(None, refusal);
                     return Ok(());
                 }
@@ -165,7 +130,7 @@ impl Connection {
             if self.session.has_newer_layout() {
                 Box::pin(moves::follow_layout(&mut self.session)).await;
             }
-            if was_blocked && !self.input.is_empty() {
+            if was_blocked && !self.driver.input().is_empty() {
                 self.send_early().await;
             }
             self.run_commands().await?;
@@ -178,7 +143,7 @@ impl Connection {
             if self.count_buffers() {
                 Box::pin(self.shed_buffers()).await?;
             }
-            if self.session.is_closing || self.has_ended || self.session.client.is_closed() {
+            if self.session.is_closing || self.driver.has_ended() || self.session.client.is_closed() {
                 self.session.is_closing = true;
                 read_mail(&mut self.session).await;
                 return Ok(());
@@ -200,10 +165,9 @@ impl Connection {
         }
     }
 
-    /// Notes whether the client has left during a pause of this process. The stream checks that for new input, but not for the commands
-    /// that were read before. As in Redis, the commands behind a blocked one end with the connection.
+    /// Notes whether the client has left during a pause of this process. As in Redis, the commands behind a blocked one end with the connection.
     async fn check_after_pause(&mut self) -> Result<(), Gone> {
-        let has_left = self.hangup.left_during_pause(&mut self.stream, &mut self.read_ahead).await;
+        let has_left = self.driver.resume_round().await;
         reached!("a Redis client with commands still to run has left during a pause", if has_left);
         self.session.has_left = has_left;
         if has_left && self.session.blocked.is_some() { Err(Gone) } else { Ok(()) }
@@ -212,9 +176,10 @@ impl Connection {
     /// Runs the complete commands in the input, up to one that blocks.
     async fn run_commands(&mut self) -> Result<(), Gone> {
         let mut start = 0;
-        self.session.has_left = self.hangup.has_left();
+        self.session.has_left = self.driver.has_left();
         planted!(MutedWritesAreDropped => if self.session.has_left { return Err(Gone) });
-        while start < self.input.len() && self.session.blocked.is_none() && !self.session.is_closing {
+        while start < self.driver.input().len() && self.session.blocked.is_none() && !self.session.is_closing
+        {
             let limits = if matches!(self.session.login.grant, Grant::Nothing) {
                 Limits::Unauthenticated
             } else {
@@ -224,14 +189,14 @@ impl Connection {
                 Ok(Some(len)) => len,
                 Ok(None) => break,
                 Err(error) => {
-                    self.session.last_command.bytes = self.input.len() - start;
+                    self.session.last_command.bytes = self.driver.input().len() - start;
                     self.session.refuse(None, error);
                     self.session.is_closing = true;
                     break;
                 }
             };
             if !self.session.pipeline.steps.is_empty() {
-                let name = self.parser.arguments(&self.input[start..]).next().unwrap_or_default();
+                let name = self.parser.arguments(&self.driver.input()[start..]).next().unwrap_or_default();
                 if self.session.pipeline.must_end_before(name) {
                     self.flush().await?;
                 }
@@ -243,13 +208,13 @@ impl Connection {
             }
             start += len;
             if self.session.pipeline.is_sealed {
-                lookahead::extend(&mut self.session, &self.input[start..]);
+                lookahead::extend(&mut self.session, &self.driver.input()[start..]);
                 self.flush().await?;
                 start += lookahead::settle(&mut self.session);
                 if self.count_buffers() {
                     Box::pin(self.drain(0)).await?;
                 }
-                if start < self.input.len() {
+                if start < self.driver.input().len() {
                     self.check_after_pause().await?;
                     self.send_early().await;
                 }
@@ -262,7 +227,7 @@ impl Connection {
             self.flush().await?;
         }
         if start > 0 {
-            self.input.drain(..start);
+            self.driver.consume(start);
             self.session.publish_profile();
         }
         Ok(())
@@ -272,12 +237,12 @@ impl Connection {
     fn next_command(&mut self, start: &mut usize, limits: Limits) -> redis_machine::Result<Option<usize>> {
         loop {
             if let Some(rest) = &mut self.oversized {
-                *start += rest.skip(&self.input[*start..])?;
+                *start += rest.skip(&self.driver.input()[*start..])?;
                 if self.oversized.take_if(|rest| rest.is_complete()).is_none() {
                     return Ok(None);
                 }
             }
-            let error = match self.parser.parse(&mut self.input[*start..], limits) {
+            let error = match self.parser.parse(&mut self.driver.input_mut()[*start..], limits) {
                 Ok(len) => return Ok(len),
                 Err(error) => error,
             };
@@ -297,12 +262,6 @@ impl Connection {
     /// Runs the pipeline, unless its client leaves while there is no leader, in a long queue, or during a pause.
     async fn flush(&mut self) -> Result<(), Gone> {
         let pipeline = &self.session.pipeline;
-        if pipeline.mode() == Mode::Log
-            && self.hangup.begin_writes(pipeline.commands.size() / pipeline.steps.len().max(1))
-            && self.can_be_abandoned()
-        {
-            return Err(self.abandon());
-        }
         self.session.hub.share.spend(pipeline.steps.len(), pipeline.commands.size());
         if flush_locally(&mut self.session) {
             return Ok(());
@@ -312,7 +271,6 @@ impl Connection {
             flush(&mut self.session).await;
             return Ok(());
         }
-        self.has_written = true;
         let shard = self.session.pipeline.shard.unwrap_or(0);
         let Some(receipt) = self.run_plain(shard).await? else {
             return self.unless_abandoned(shard, None).await;
@@ -326,24 +284,19 @@ impl Connection {
 
     /// Proposes the pipeline once if its writes are plain, together with those of other connections if there are any.
     async fn run_plain(&mut self, shard: usize) -> Result<Option<Receipt>, Gone> {
-        let can_be_abandoned = self.can_be_abandoned();
-        let session = &mut self.session;
-        if session.pipeline.is_sealed {
+        if self.session.pipeline.is_sealed {
             return Ok(None);
         }
+        let watch = self.driver.watch(bytes_each(&self.session), can_be_abandoned(&self.session));
+        let session = &mut self.session;
         let commands = std::mem::take(&mut session.pipeline.commands);
         let mut request = Request::Batch(session.batch(shard, commands));
         let receipt = {
             let link = session.shards.link(shard);
-            // `select!` would copy the future.
             let run = pin!(session.hub.rounds.run_plain(link, &mut request, company_of(session)));
-            tokio::select! {
-                biased;
-                receipt = run => Some(receipt),
-                () = self.hangup.abandoned(&mut self.stream, &mut self.read_ahead, || link.leader().is_none(), || link.is_congested()), if can_be_abandoned => None,
-            }
+            watch.run(run, || Delay::of(link.leader().is_none(), link.is_congested())).await
         };
-        let Some(receipt) = receipt else { return Err(self.abandon()) };
+        let Ok(receipt) = receipt else { return Err(self.abandon()) };
         if let Request::Batch(batch) = &mut request {
             session.pipeline.commands = std::mem::take(&mut batch.commands);
         }
@@ -352,31 +305,19 @@ impl Connection {
 
     /// Runs a pipeline of writes by itself, or what is left of it after the `answer` to a plain proposal.
     async fn unless_abandoned(&mut self, shard: usize, answer: Option<Answer<'_>>) -> Result<(), Gone> {
-        let can_be_abandoned = self.can_be_abandoned();
+        let watch = self.driver.watch(bytes_each(&self.session), can_be_abandoned(&self.session));
         let (shards, session) = (self.session.shards.clone(), &mut self.session);
-        let is_leaderless = || shards.link(shard).leader().is_none();
-        {
+        let delay = || Delay::of(shards.link(shard).leader().is_none(), shards.link(shard).is_congested());
+        let result = {
             let run = pin!(async {
                 match answer {
                     Some(answer) => Box::pin(finish_merged(session, answer)).await,
                     None => flush(session).await,
                 }
             });
-            tokio::select! {
-                biased;
-                () = run => return Ok(()),
-                () = self.hangup.abandoned(&mut self.stream, &mut self.read_ahead, is_leaderless, || shards.link(shard).is_congested()), if can_be_abandoned => {}
-            }
-        }
-        self.session.is_in_doubt = true;
-        Err(self.abandon())
-    }
-
-    /// Whether the client's close gives up on the pipeline. Once it is known to have left, a pipeline has only what must run.
-    fn can_be_abandoned(&self) -> bool {
-        self.session.pipeline.logs_write()
-            && !self.session.pipeline.has_muted_write()
-            && !self.session.has_left
+            watch.run(run, delay).await
+        };
+        result.map_err(|left| self.abandon_in_doubt(left))
     }
 
     /// Counts the writes of a client that has given up. Without any in the pipeline, it has given up on the command in hand.
@@ -391,12 +332,19 @@ impl Connection {
         Gone
     }
 
+    /// The same for commands that may have left a wait or a part of a request in the log.
+    #[cold]
+    fn abandon_in_doubt(&mut self, left: ClientLeft) -> Gone {
+        self.session.is_in_doubt |= left == ClientLeft::WhileWaiting;
+        self.abandon()
+    }
+
     /// Handles the command at `start` as far as that needs no waiting.
     #[inline]
     fn begin(&mut self, start: usize, len: usize) -> Option<Admitted> {
         // Most commands are short, and need no allocation for their arguments.
         let (mut few, many): ([&[u8]; 8], Vec<_>);
-        let arguments = self.parser.arguments(&self.input[start..]);
+        let arguments = self.parser.arguments(&self.driver.input()[start..]);
         let args = if arguments.len() <= 8 {
             let count = arguments.len();
             few = [b""; 8];
@@ -409,7 +357,7 @@ impl Connection {
         if args.is_empty() {
             return None;
         }
-        let is_last = start + len == self.input.len();
+        let is_last = start + len == self.driver.input().len();
         let command = dispatch::begin(&mut self.session, args, len, is_last);
         if is_last && self.session.pipeline.steps.is_empty() {
             // No batch will be charged for it.
@@ -420,53 +368,34 @@ impl Connection {
 
     /// Handles a command that [`begin`](Self::begin) has returned.
     async fn finish(&mut self, command: Admitted, start: usize) -> Result<(), Gone> {
-        let args = &Vec::from_iter(self.parser.arguments(&self.input[start..]));
+        let watch =
+            self.driver.watch(bytes_each(&self.session), dispatch::can_be_abandoned(&self.session, command));
+        let args = Vec::from_iter(self.parser.arguments(&watch.input[start..]));
         // It may run the pipeline before it, wait for the end of `CLIENT PAUSE`, or write to all shards.
         let shards = self.session.shards.clone();
         let client = self.session.client.clone();
         let shard = self.session.pipeline.shard.unwrap_or(0);
-        let can_be_abandoned = dispatch::can_be_abandoned(&self.session, command);
-        let is_delayed = || shards.link(shard).leader().is_none() || client.profile().is_paused;
-        tokio::select! {
-            biased;
-            () = dispatch::finish(&mut self.session, command, args) => return Ok(()),
-            () = self.hangup.abandoned(&mut self.stream, &mut self.read_ahead, is_delayed, || shards.link(shard).is_congested()), if can_be_abandoned => {}
-        }
-        self.session.is_in_doubt = true;
-        Err(self.abandon())
+        let delay = || {
+            let link = shards.link(shard);
+            Delay::of(link.leader().is_none() || client.profile().is_paused, link.is_congested())
+        };
+        let result = watch.run(pin!(dispatch::finish(&mut self.session, command, &args)), delay).await;
+        result.map_err(|left| self.abandon_in_doubt(left))
     }
 
-    /// Returns whether they exceed this connection's share of the member's memory.
+    /// Counts the input, the output, the chunks and an open transaction. Returns whether they exceed this connection's share of the memory.
     fn count_buffers(&mut self) -> bool {
-        let queued = self.session.transaction.as_ref().map_or(0, |transaction| transaction.commands.size());
-        self.held
-            .set(self.capacity() + self.parser.held_bytes() + queued + self.session.chunks.copied_bytes());
-        self.held.is_over_share()
+        let Session { transaction, out, chunks, .. } = &self.session;
+        let queued = transaction.as_ref().map_or(0, |transaction| transaction.commands.size());
+        self.driver.hold(out.bytes.capacity() + self.parser.held_bytes() + queued + chunks.copied_bytes())
     }
 
-    fn capacity(&self) -> usize {
-        self.input.capacity() + self.session.out.bytes.capacity()
+    fn has_spare_buffers(&self) -> bool {
+        self.driver.has_spare(self.session.out.bytes.capacity())
     }
 
-    /// Gives back large buffers, now or when `cx` is woken for it. All output has been written.
-    #[cold]
-    fn poll_spare_buffers(&mut self, cx: &mut Context<'_>) {
-        self.session.out.bytes.shrink_to(KEPT_BYTES_MAX);
-        if self.input.is_empty() {
-            self.input.shrink_to(KEPT_BYTES_MAX);
-        }
-        if self.spare.poll_due(cx, self.capacity()).is_ready() {
-            self.shrink_buffers();
-        }
-    }
-
+    /// The buffers besides the input.
     fn shrink_buffers(&mut self) {
-        // A command that is still arriving keeps the room that it has grown into, or each read would copy it.
-        self.input.shrink_to(if self.input.is_empty() {
-            READ_BYTES
-        } else {
-            2 * (self.input.len() + READ_BYTES)
-        });
         self.session.out.bytes.shrink_to_fit();
         self.parser.shrink();
         if self.session.pipeline.steps.is_empty() {
@@ -477,6 +406,7 @@ impl Connection {
     /// Waits for the client to take its replies. If its requests alone are too much, the connection ends.
     async fn shed_buffers(&mut self) -> Result<(), Gone> {
         self.drain(0).await?;
+        self.driver.shrink_input();
         self.shrink_buffers();
         if self.count_buffers() {
             self.session.out.error(&redis_machine::Error::with_code("OOM", refuse_buffer("a Redis request")));
@@ -495,13 +425,13 @@ impl Connection {
 
     async fn serve_follower(&mut self, start: crate::followers::Start) -> Result<(), Gone> {
         self.drain(0).await?;
-        crate::followers::serve(&mut self.session, &mut self.stream, std::mem::take(&mut self.input), start)
-            .await;
+        let (stream, input) = self.driver.detach();
+        crate::followers::serve(&mut self.session, stream, input, start).await;
         Err(Gone)
     }
 
     fn unsent(&self) -> usize {
-        self.session.chunks.bytes() + self.session.out.bytes.len() - self.sent
+        self.session.chunks.bytes() + self.session.out.bytes.len() - self.driver.sent()
     }
 
     /// Sends as much as the socket takes at once. A popped element must not wait for the commands behind its pop: a stop could end the
@@ -513,7 +443,7 @@ impl Connection {
 
     /// Waits until at most `left` bytes are unsent, as long as the client takes some now and then.
     async fn drain(&mut self, left: usize) -> Result<(), Gone> {
-        while self.unsent() > left || (left == 0 && self.needs_flush) {
+        while self.unsent() > left || (left == 0 && self.driver.needs_flush()) {
             let before = self.unsent();
             let progress = poll_fn(|cx| match self.poll_write(cx) {
                 Poll::Pending if self.unsent() < before => Poll::Ready(Ok(())),
@@ -527,8 +457,7 @@ impl Connection {
 
     /// Writes what it can, and is ready when there is mail or input.
     fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Gone>> {
-        let has_nothing_to_do =
-            self.unsent() == 0 && !self.needs_flush && self.capacity() <= SpareBuffers::IDLE_BYTES_MAX;
+        let has_nothing_to_do = self.unsent() == 0 && !self.driver.needs_flush() && !self.has_spare_buffers();
         if !has_nothing_to_do && self.poll_write(cx)?.is_pending() {
             self.session.client.profile().unsent_bytes = self.unsent();
             self.was_stalled = true;
@@ -538,9 +467,6 @@ impl Connection {
         // Replies do not count: a client that reads a large one is not behind.
         self.session.pushed_bytes = self.session.pushed_bytes.min(self.unsent());
         if self.session.client.poll_mail(cx, &mut self.mail_waker).is_ready() {
-            if !self.input.is_empty() {
-                self.session.round = RoundTime::now();
-            }
             let Session { client, pushed_bytes, blocked, .. } = &self.session;
             if blocked.is_none() && *pushed_bytes > client.limits.push_bytes() {
                 client.close_as_too_slow();
@@ -549,56 +475,37 @@ impl Connection {
             let is_too_slow = self.was_stalled && blocked.is_none() && client.is_too_slow();
             return Poll::Ready(if is_too_slow { Err(Gone) } else { Ok(()) });
         }
-        if self.input.len() >= INPUT_BYTES_MAX {
+        if self.driver.input().len() >= INPUT_BYTES_MAX {
             self.session.is_closing = true;
             return Poll::Ready(Ok(()));
         }
-        if !self.read_ahead.is_empty() {
-            self.input.extend(std::mem::take(&mut self.read_ahead));
-            self.session.round = RoundTime::now();
-            return Poll::Ready(Ok(()));
-        }
-        self.input.reserve(READ_BYTES);
-        let (count, time) = ready!(poll_round(&mut self.stream, &mut self.input, cx)).map_err(|_| Gone)?;
-        self.session.round = time;
-        self.has_ended = count == 0;
-        self.session.hub.share.spend_on_read(count);
-        if std::mem::take(&mut self.has_written) {
-            let len = self.input.len();
-            serving::read_arrived(&mut self.stream, &mut self.input, count, cx);
-            if self.input.len() > len {
-                self.session.round = RoundTime::now();
-            }
-        }
-        Poll::Ready(Ok(()))
+        self.driver.poll_input(cx).map(|read| read.map(drop).map_err(|_| Gone))
     }
 
     /// Ready when everything has been sent.
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Gone>> {
         if self.session.chunks.bytes() > 0 {
-            ready!(self.session.chunks.poll_write(cx, &mut self.stream, &mut self.sent)).map_err(|_| Gone)?;
+            let (stream, sent) = self.driver.writer();
+            ready!(self.session.chunks.poll_write(cx, stream, sent)).map_err(|_| Gone)?;
         }
-        let bytes = &mut self.session.out.bytes;
-        if self.sent > KEPT_BYTES_MAX.max(bytes.len() / 2) {
-            bytes.drain(..std::mem::take(&mut self.sent));
-        }
-        while self.sent < bytes.len() {
-            self.sent += ready!(Pin::new(&mut self.stream).poll_write(cx, &bytes[self.sent..]))
-                .ok()
-                .filter(|len| *len > 0)
-                .ok_or(Gone)?;
-            self.needs_flush = true;
-        }
-        bytes.clear();
-        self.sent = 0;
-        if self.capacity() > SpareBuffers::IDLE_BYTES_MAX {
-            self.poll_spare_buffers(cx);
+        ready!(self.driver.poll_send(cx, &mut self.session.out.bytes)).map_err(|_| Gone)?;
+        if self.has_spare_buffers() {
+            self.session.out.bytes.shrink_to(KEPT_BYTES_MAX);
+            if self.driver.poll_spare(cx, self.session.out.bytes.capacity()) {
+                self.shrink_buffers();
+            }
         }
         self.count_buffers();
-        if self.needs_flush {
-            ready!(Pin::new(&mut self.stream).poll_flush(cx)).map_err(|_| Gone)?;
-            self.needs_flush = false;
-        }
         Poll::Ready(Ok(()))
     }
+}
+
+/// The mean size of the pipeline's commands.
+fn bytes_each(session: &Session) -> usize {
+    session.pipeline.commands.size() / session.pipeline.steps.len().max(1)
+}
+
+/// Whether the client's close gives up on the pipeline. Once it is known to have left, a pipeline has only what must run.
+fn can_be_abandoned(session: &Session) -> bool {
+    session.pipeline.logs_write() && !session.pipeline.has_muted_write() && !session.has_left
 }

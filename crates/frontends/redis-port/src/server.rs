@@ -12,7 +12,7 @@ use service_kit::Host;
 use serving::health::{ErrorKind, Report};
 use serving::prometheus::{Collector, Text, quoted};
 use serving::routes::Pending;
-use serving::{Acceptor, Handler, Listener, Peer, Shutdown, Stream, Tasks, Traffic};
+use serving::{Acceptor, ConnectionDriver, Handler, Listener, Peer, Shutdown, Stream, Tasks, Traffic};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
 use types::sync::lock;
@@ -347,11 +347,11 @@ impl Server {
         }
         let refusal = match hub.map(|hub| (hub.connect(peer.address), hub)) {
             Some((Some(client), hub)) => {
-                let hangup = serving::HangupCheck::new(self.shutdown.lifecycle(), peer.abandonment.clone());
-                let mut session = Session::new(hub, client, peer);
+                let driver = ConnectionDriver::new(stream, &[], &peer, self.shutdown.lifecycle());
+                let mut session = Session::new(hub.clone(), client, peer);
                 session.sentinel = self.is_sentinel.then(Box::default);
                 session.client.profile().is_at_sentinel_port = self.is_sentinel;
-                return Connection::new(stream, session, hangup).serve().await;
+                return Connection::new(driver.with_share(&hub.share), session).serve().await;
             }
             Some((None, _)) => {
                 serving::refusals::note(redis_store::MODEL, "the limit maxclients", ErrorKind::Connection);

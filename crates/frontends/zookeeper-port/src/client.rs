@@ -11,12 +11,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use budget::memory::{Buffer, refuse_buffer};
-use bytes::BytesMut;
+use budget::memory::refuse_buffer;
 use etcd_machine::Caller;
 use serving::failures::Reason;
-use serving::{Peer, SpareBuffers, Stream};
-use tokio::io::AsyncReadExt;
+use serving::lifecycle::RoundTime;
+use serving::{ConnectionDriver, Peer};
 use tokio::time::sleep;
 use trace_spans::{Span, TraceId};
 use zookeeper_machine::protocol::{Malformed, Operation, Read, Request, Write};
@@ -38,7 +37,7 @@ pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const SILENCE_MAX: Duration = Duration::from_secs(40);
 
 /// The least room for one read.
-const READ_BYTES: usize = 8 << 10;
+pub(crate) const READ_BYTES: usize = 8 << 10;
 
 /// A buffer that has grown beyond this is not even kept for a moment.
 const KEPT_BYTES_MAX: usize = 64 << 10;
@@ -58,27 +57,16 @@ struct Performed {
 }
 
 pub(crate) struct Client<'a> {
-    stream: &'a mut dyn Stream,
+    driver: &'a mut ConnectionDriver<'static>,
     address: SocketAddr,
     service: &'a Service,
     connection: Connection,
     settings: Arc<Settings>,
     login: Login,
     requests: Requests,
-    /// When the socket was last read.
-    read_at: Instant,
-    input: BytesMut,
-    /// The size of the input's allocation. Its own `capacity` leaves out what has been consumed.
-    input_capacity: usize,
     output: Output,
     /// The capacity of the buffer that the connection has got in exchange for `output`.
     returned_capacity: usize,
-    /// Counts the input, the queue and the output.
-    held: Buffer,
-    spare: SpareBuffers,
-    /// How much of `output` the socket has taken.
-    written: usize,
-    needs_flush: bool,
     pending: Option<Pending<'a>>,
     /// The proposal of a handshake that has been answered already.
     handshake: Option<Pending<'a>>,
@@ -113,10 +101,9 @@ impl From<io::Error> for End {
 }
 
 impl<'a> Client<'a> {
-    /// `input` is what has been read already, and `subject` is that of the client's certificate.
+    /// `subject` is that of the client's certificate.
     pub(crate) fn new(
-        stream: &'a mut dyn Stream,
-        input: BytesMut,
+        driver: &'a mut ConnectionDriver<'static>,
         service: &'a Service,
         peer: Peer,
         subject: Option<String>,
@@ -134,22 +121,15 @@ impl<'a> Client<'a> {
             quota_bytes: service.store.quota_bytes().unwrap_or(u64::MAX),
         };
         Client {
-            stream,
+            driver,
             address: peer.address,
             service,
             connection: Connection::open(service.store.replica(), settings),
             settings: service.store.settings(),
             login: Login::new(peer),
             requests: Requests::new(service.counters.meter.clone()),
-            read_at: Instant::now(),
-            input_capacity: input.capacity(),
-            input,
             output: Output::default(),
             returned_capacity: 0,
-            held: Buffer::default(),
-            spare: SpareBuffers::default(),
-            written: 0,
-            needs_flush: false,
             pending: None,
             handshake: None,
             batch_name: None,
@@ -198,7 +178,7 @@ impl<'a> Client<'a> {
             // These are counted among the failed connections, or are no failures.
             End::Closed(_) | End::Silent | End::LoginChanged => None,
         };
-        self.requests.end(failure, Instant::now(), sender(self.address, &self.login));
+        self.requests.end(failure, RoundTime::now().since_boot(), sender(self.address, &self.login));
         self.log(&end);
         self.has_given_up || (self.pending.is_some() && matches!(end, End::Broken(_)))
     }
@@ -230,16 +210,14 @@ impl<'a> Client<'a> {
         Ok(())
     }
 
+    /// Of the buffers besides the input.
     fn capacity(&self) -> usize {
         let output = self.output.bytes.capacity() + self.returned_capacity;
-        self.input_capacity + self.connection.queue_capacity_bytes() + self.requests.capacity_bytes() + output
+        self.connection.queue_capacity_bytes() + self.requests.capacity_bytes() + output
     }
 
-    /// A large packet that is still arriving or leaving keeps its buffer.
+    /// A large packet that is still leaving keeps its buffer.
     fn shrink_buffers(&mut self) {
-        if self.input.len() < READ_BYTES {
-            self.replace_input();
-        }
         self.output.bytes.shrink_to(2 * self.output.bytes.len());
         self.output.replies.shrink_to_fit();
         self.connection.shrink_buffers();
@@ -247,18 +225,13 @@ impl<'a> Client<'a> {
         self.returned_capacity = 0;
     }
 
-    fn replace_input(&mut self) {
-        self.input = BytesMut::from(&self.input[..]);
-        self.input_capacity = self.input.capacity();
-    }
-
     fn count_buffers(&mut self, cx: &mut Context<'_>) -> Result<(), End> {
         let capacity = self.capacity();
-        if capacity > SpareBuffers::IDLE_BYTES_MAX && self.spare.poll_due(cx, capacity).is_ready() {
+        if self.driver.has_spare(capacity) && self.driver.poll_spare(cx, capacity) {
             self.shrink_buffers();
         }
-        self.held.set(self.capacity() + self.connection.queued_bytes());
-        match self.held.is_over_share() {
+        let held_bytes = self.capacity() + self.connection.queued_bytes();
+        match self.driver.hold(held_bytes) {
             true => Err(io::Error::other(refuse_buffer("a ZooKeeper connection's backlog")).into()),
             false => Ok(()),
         }
@@ -334,18 +307,13 @@ impl<'a> Client<'a> {
                 self.connection.finish();
                 break;
             }
-            self.input.reserve(READ_BYTES);
-            self.input_capacity = self.input_capacity.max(self.input.capacity());
-            match pin!(self.stream.read_buf(&mut self.input)).poll(cx)? {
+            match self.driver.poll_input(cx)? {
                 // What it has sent would run when a leader appears, after what it has since done elsewhere.
                 Poll::Ready(0) if !self.service.is_serving() => {
                     return Err(io::ErrorKind::UnexpectedEof.into());
                 }
                 Poll::Ready(0) => self.end_input()?,
-                Poll::Ready(count) => {
-                    self.read_at = Instant::now();
-                    self.service.counters.bytes_received.add(count as u64);
-                }
+                Poll::Ready(count) => self.service.counters.bytes_received.add(count as u64),
                 Poll::Pending => break,
             }
         }
@@ -367,16 +335,21 @@ impl<'a> Client<'a> {
 
     /// `None` unless the input had a whole packet.
     fn receive_packet(&mut self) -> Result<Option<Packet>, Malformed> {
-        let Some(packet) = self.connection.split_packet(&mut self.input, self.settings.packet_bytes_max)?
+        let Some(packet) =
+            self.connection.split_packet(self.driver.input_mut(), self.settings.packet_bytes_max)?
         else {
             return Ok(None);
         };
         if packet.len() > KEPT_BYTES_MAX {
-            self.replace_input();
+            self.driver.shrink_input();
         }
         self.is_heard = true;
         let request = self.connection.receive(&packet)?;
-        self.requests.arrived(request.as_ref().map_or(CONNECT, Request::name), &packet, self.read_at);
+        self.requests.arrived(
+            request.as_ref().map_or(CONNECT, Request::name),
+            &packet,
+            self.driver.round().since_boot(),
+        );
         if let Some(path) = request.as_ref().and_then(path_of) {
             self.service.store.node().metrics().traffic.record(path.as_bytes());
         }
@@ -466,10 +439,13 @@ impl<'a> Client<'a> {
             self.service.renewal_wanted.notify_one();
         }
         let has_output = !self.output.bytes.is_empty();
-        let is_sent = self.poll_write(cx)?.is_ready();
+        let is_sent = self.driver.poll_send(cx, &mut self.output.bytes)?.is_ready();
+        if is_sent {
+            self.output.bytes.shrink_to(KEPT_BYTES_MAX);
+        }
         match status {
             Status::Closed(reason) if is_sent => Err(End::Closed(reason)),
-            _ => Ok(has_output && self.output.bytes.is_empty()),
+            _ => Ok(has_output && is_sent),
         }
     }
 
@@ -485,7 +461,7 @@ impl<'a> Client<'a> {
             tracing::warn!(keyspace = self.service.name, client = %self.address, path, "a ZooKeeper quota is exceeded");
         }
         if !self.output.replies.is_empty() {
-            let now = Instant::now();
+            let now = RoundTime::now().since_boot();
             for reply in self.output.replies.drain(..) {
                 self.requests.answered(reply, now, sender(self.address, &self.login));
             }
@@ -493,25 +469,6 @@ impl<'a> Client<'a> {
         for operation in self.output.denied.drain(..) {
             self.service.host.users().access_log().denied(self.login.client(), PROTOCOL, operation);
         }
-    }
-
-    fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while self.written < self.output.bytes.len() {
-            let rest = &self.output.bytes[self.written..];
-            match std::task::ready!(Pin::new(&mut *self.stream).poll_write(cx, rest))? {
-                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                count => self.written += count,
-            }
-            self.needs_flush = true;
-        }
-        self.written = 0;
-        self.output.bytes.clear();
-        self.output.bytes.shrink_to(KEPT_BYTES_MAX);
-        if self.needs_flush {
-            std::task::ready!(Pin::new(&mut *self.stream).poll_flush(cx))?;
-            self.needs_flush = false;
-        }
-        Poll::Ready(Ok(()))
     }
 
     fn log(&self, end: &End) {

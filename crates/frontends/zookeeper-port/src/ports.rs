@@ -9,10 +9,10 @@ use forwarding::{Forwarder, Incoming, Origin};
 use keyspaces::Keyspaces;
 use service_kit::Host;
 use serving::health::Report;
-use serving::lifecycle::close;
+use serving::lifecycle::{Received, close};
 use serving::prometheus::{Collector, Text};
 use serving::routes::Pending;
-use serving::{Acceptor, Handler, Listener, Peer, Shutdown, Stream, Tasks};
+use serving::{Acceptor, ConnectionDriver, Handler, Listener, Peer, Shutdown, Stream, Tasks};
 use tls::rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
@@ -21,7 +21,7 @@ use types::sync::lock;
 use zookeeper_machine::protocol::{ConnectRequest, split_packet_within};
 use zookeeper_store::Store;
 
-use crate::client::{Client, HANDSHAKE_TIMEOUT};
+use crate::client::{Client, HANDSHAKE_TIMEOUT, READ_BYTES};
 use crate::metrics;
 use crate::packet_writes::PacketWrites;
 use crate::service::Service;
@@ -167,30 +167,31 @@ impl Server {
             },
             () = self.shutdown.requested() => return,
         }
-        match Word::parse(start) {
-            Some(word) => {
-                let service = self.service.borrow().clone();
-                let answer = word.answer(service.as_deref(), &peer).await;
-                timeout(HANDSHAKE_TIMEOUT, stream.write_all(answer.as_bytes())).await.ok();
-            }
-            None => self.serve_session(&mut *stream, peer, BytesMut::from(&start[..])).await,
+        if let Some(word) = Word::parse(start) {
+            let service = self.service.borrow().clone();
+            let answer = word.answer(service.as_deref(), &peer).await;
+            timeout(HANDSHAKE_TIMEOUT, stream.write_all(answer.as_bytes())).await.ok();
+            return close(stream).await;
         }
-        close(stream).await;
+        let mut driver = ConnectionDriver::new(stream, &start, &peer, self.shutdown.lifecycle())
+            .with_read_bytes(READ_BYTES);
+        self.serve_session(&mut driver, peer).await;
+        driver.close().await;
     }
 
     /// The protocol has no refusal: the connection closes, and the client tries again.
-    async fn serve_session(mut self, stream: &mut dyn Stream, peer: Peer, mut input: BytesMut) {
+    async fn serve_session(mut self, driver: &mut ConnectionDriver<'static>, peer: Peer) {
         let started = timeout(START_WAIT, self.service.wait_for(Option::is_some)).await;
         let service = started.ok().and_then(|service| service.ok()?.clone());
         // A client that has a session must not spend its timeout here, and is sent on at once.
         if let Some(service) = service.as_ref().filter(|service| service.is_electing())
-            && peek_handshake(stream, &mut input).await.is_some_and(|request| request.session == 0)
+            && peek_handshake(driver).await.is_some_and(|request| request.session == 0)
         {
             timeout(START_WAIT, service.election_ended()).await.ok();
         }
         if let Some(service) = service.as_ref().filter(|service| service.is_stalled()) {
             // A client that knows no other member keeps its session for as long as it keeps trying.
-            if let Some(request) = peek_handshake(stream, &mut input).await {
+            if let Some(request) = peek_handshake(driver).await {
                 service.store.replica().hear_handshake(&request);
             }
             return tracing::debug!(client = %peer.address, "refused a ZooKeeper client: the replica has stalled");
@@ -202,7 +203,7 @@ impl Server {
         let admitted =
             service.admission.admit(peer.address.ip(), service.store.settings().address_connections_max);
         match admitted {
-            Ok(_permit) => serve_in_turn(stream, input, &service, peer, self.subject).await,
+            Ok(_permit) => serve_in_turn(driver, &service, peer, self.subject).await,
             Err(reason) => {
                 service.counters.rejected.add(1);
                 tracing::warn!(client = %peer.address, "refused a ZooKeeper client: {reason}");
@@ -242,8 +243,7 @@ impl Handler for PortHandler {
 
 /// A new session waits while the threads are saturated. A client that returns to its session does not.
 async fn serve_in_turn(
-    stream: &mut dyn Stream,
-    mut input: BytesMut,
+    driver: &mut ConnectionDriver<'static>,
     service: &Service,
     peer: Peer,
     subject: Option<String>,
@@ -252,12 +252,12 @@ async fn serve_in_turn(
     let ticket = tokio::select! {
         biased;
         ticket = service.intake.enter() => Some(ticket),
-        end = Box::pin(end_of_wait(stream, &mut input)) => match end {
+        end = Box::pin(end_of_wait(driver)) => match end {
             EndOfWait::HasSession => None,
             EndOfWait::HasLeft => return,
         },
     };
-    let has_given_up = Client::new(stream, input, service, peer, subject).serve().await;
+    let has_given_up = Client::new(driver, service, peer, subject).serve().await;
     // The age of a session that has lasted says nothing about how long its client would wait.
     if let Some(ticket) = ticket
         && (!has_given_up || arrived.elapsed() > HANDSHAKE_TIMEOUT)
@@ -272,32 +272,31 @@ enum EndOfWait {
     HasLeft,
 }
 
-/// What arrives meanwhile is added to `input`. Cancel safe.
-async fn end_of_wait(stream: &mut dyn Stream, input: &mut BytesMut) -> EndOfWait {
+/// Cancel safe.
+async fn end_of_wait(driver: &mut ConnectionDriver<'static>) -> EndOfWait {
     const READ_AHEAD_BYTES: usize = 64 << 10;
     // On idle threads the turn comes first, so a client that closes only its sending side is served.
     sleep(Duration::from_millis(50)).await;
-    if peek_handshake(stream, input).await.is_some_and(|request| request.session != 0) {
+    if peek_handshake(driver).await.is_some_and(|request| request.session != 0) {
         return EndOfWait::HasSession;
     }
-    input.reserve(READ_AHEAD_BYTES / 4);
-    while input.len() < READ_AHEAD_BYTES {
-        if !matches!(stream.read_buf(input).await, Ok(1..)) {
+    while driver.input().len() < READ_AHEAD_BYTES {
+        if !matches!(driver.read().await, Ok(Received::Input)) {
             return EndOfWait::HasLeft;
         }
     }
     std::future::pending().await
 }
 
-/// Reads until `input` has the handshake. `None` if the client leaves, is too slow, or sends something else.
-async fn peek_handshake(stream: &mut dyn Stream, input: &mut BytesMut) -> Option<ConnectRequest> {
+/// Reads until the input has the handshake. `None` if the client leaves, is too slow, or sends something else.
+async fn peek_handshake(driver: &mut ConnectionDriver<'static>) -> Option<ConnectRequest> {
     const BYTES_MAX: usize = 1024;
     let read = async {
         loop {
-            if let Some(packet) = split_packet_within(&mut input.clone(), BYTES_MAX).ok()? {
+            if let Some(packet) = split_packet_within(&mut BytesMut::from(driver.input()), BYTES_MAX).ok()? {
                 return ConnectRequest::decode(&packet).ok();
             }
-            stream.read_buf(input).await.ok().filter(|count| *count > 0)?;
+            driver.read().await.ok().filter(|received| *received == Received::Input)?;
         }
     };
     timeout(HANDSHAKE_TIMEOUT, read).await.ok()?

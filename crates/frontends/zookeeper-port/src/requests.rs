@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::Duration;
 
 use serving::failures::Reason;
 use serving::requests::{Client, Meter, Record};
@@ -72,7 +72,7 @@ pub(crate) struct Requests {
     unanswered: VecDeque<Arrival>,
     running: Option<Covered>,
     /// A reply can leave before its action has ended, and only then is it known whether the action has a trace.
-    awaiting_trace: Vec<(Arrival, ReplySummary, Instant)>,
+    awaiting_trace: Vec<(Arrival, ReplySummary, Duration)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -80,7 +80,8 @@ struct Arrival {
     operation: usize,
     xid: i32,
     bytes: usize,
-    at: Instant,
+    /// Since the boot, like all times here.
+    at: Duration,
     trace: Option<TraceId>,
 }
 
@@ -89,7 +90,7 @@ impl Requests {
         Requests { meter, unanswered: VecDeque::new(), running: None, awaiting_trace: Vec::new() }
     }
 
-    pub(crate) fn arrived(&mut self, name: &str, packet: &[u8], at: Instant) {
+    pub(crate) fn arrived(&mut self, name: &str, packet: &[u8], at: Duration) {
         let known = OPERATIONS.iter().position(|(known, _)| *known == name);
         let operation = known.expect("every request's name is among the operations");
         self.unanswered.push_back(Arrival {
@@ -115,7 +116,7 @@ impl Requests {
         }
     }
 
-    pub(crate) fn answered(&mut self, reply: ReplySummary, now: Instant, client: Client<'_>) {
+    pub(crate) fn answered(&mut self, reply: ReplySummary, now: Duration, client: Client<'_>) {
         // Replies keep the order of the requests, but pings overtake them.
         let position = self.unanswered.iter().position(|it| OPERATIONS[it.operation].0 == reply.name);
         let Some(arrival) = position.and_then(|position| self.unanswered.remove(position)) else { return };
@@ -126,7 +127,7 @@ impl Requests {
     }
 
     /// The connection has ended. `failure` is why its other requests get no reply, if that is a failure.
-    pub(crate) fn end(&mut self, failure: Option<&Reason>, now: Instant, client: Client<'_>) {
+    pub(crate) fn end(&mut self, failure: Option<&Reason>, now: Duration, client: Client<'_>) {
         self.action_ended(None, client);
         let code = if failure == Some(&failures::CONNECTION_LOSS) { UNAVAILABLE } else { 0 };
         for arrival in self.unanswered.drain(..) {
@@ -147,7 +148,7 @@ impl Requests {
         self.unanswered.shrink_to(2 * self.unanswered.len());
     }
 
-    fn record(&self, arrival: Arrival, reply: ReplySummary, at: Instant, client: Client<'_>) {
+    fn record(&self, arrival: Arrival, reply: ReplySummary, at: Duration, client: Client<'_>) {
         let failure = reply.error.and_then(|code| failures::of_reply(reply.name, code));
         let record = Record {
             bytes_out: reply.bytes as u64,
@@ -160,8 +161,8 @@ impl Requests {
 }
 
 impl Arrival {
-    fn record<'a>(&self, now: Instant, client: Client<'a>) -> Record<'a> {
-        let duration = now.saturating_duration_since(self.at);
+    fn record<'a>(&self, now: Duration, client: Client<'a>) -> Record<'a> {
+        let duration = now.saturating_sub(self.at);
         Record { bytes_in: self.bytes as u64, ..Record::new(self.operation, client, duration) }
     }
 }
@@ -177,18 +178,16 @@ impl Covered {
 
 #[cfg(test)]
 mod tests {
-    use std::net::Ipv4Addr;
-    use std::time::Duration;
-
     use super::*;
     use crate::metrics::Counters;
+    use std::net::Ipv4Addr;
 
     #[test]
     fn a_ping_overtakes_a_slow_write_and_a_lost_connection_fails_what_is_left() {
         let meter = Counters::new("tree").meter;
         let mut requests = Requests::new(meter.clone());
         let client = Client::at(Ipv4Addr::LOCALHOST.into());
-        let start = Instant::now();
+        let start = Duration::ZERO;
         let after = |ms| start + Duration::from_millis(ms);
         let reply = |name, error| ReplySummary { name, bytes: 20, error };
         for (name, xid) in [("create", 1i32), ("getData", 2), ("ping", -2), ("setData", 3)] {

@@ -70,15 +70,15 @@ impl FairShare {
 
     /// Charges the port for a read from a socket, if it may be a part of a large request.
     #[inline]
-    pub fn spend_on_read(&self, bytes: usize) {
+    pub(crate) fn spend_on_read(&self, bytes: usize) {
         if bytes >= LARGE_INPUT_BYTES {
             self.spend(0, bytes);
         }
     }
 
-    /// Whether a connection must wait for its [turn](crate::lifecycle::HangupCheck::take_turn) before it takes up more commands.
+    /// Whether a connection must wait for its turn before it takes up more commands.
     #[inline]
-    pub fn is_spent(&self) -> bool {
+    pub(crate) fn is_spent(&self) -> bool {
         self.account().is_spent()
     }
 

@@ -1,7 +1,7 @@
 //! What every front-end needs to serve clients: listeners, TLS, HTTP, login, admission control and the metrics format.
 //!
 //! ```text
-//!   Listener ──accept──▶ TLS, if any ──▶ a Handler ─┬─▶ a front-end's own wire protocol
+//!   Listener ──accept──▶ TLS, if any ──▶ a Handler ─┬─▶ ConnectionDriver ──▶ a front-end's own wire protocol
 //!                                                   └─▶ http::serve ──▶ client_port ─┬─▶ routes::RouteTable
 //!                                                                                    └─▶ a model's KeyspaceApi
 //! ```
@@ -26,7 +26,6 @@ pub mod http;
 pub mod lifecycle;
 mod listener;
 pub mod login;
-mod pipelined_input;
 mod planted;
 pub mod process;
 pub mod profile;
@@ -34,16 +33,13 @@ pub mod prometheus;
 pub mod refusals;
 pub mod requests;
 pub mod routes;
-mod spare_buffers;
 mod task_failures;
 
 pub use connection::{Acceptor, Handler, Peer};
 pub use counted_io::Traffic;
 pub use fair_share::FairShare;
 pub use hooked_io::{HookedIo, Hooks};
-pub use lifecycle::{Abandonment, Freshness, HangupCheck, Interruption, Lifecycle, Shutdown, Tasks};
+pub use lifecycle::{Abandonment, ConnectionDriver, Freshness, Interruption, Lifecycle, Shutdown, Tasks};
 pub use listener::{Listener, Stream};
-pub use pipelined_input::read_arrived;
-pub use spare_buffers::SpareBuffers;
 pub use supervisor::{catch_panic, report_panic, spawn, spawn_blocking, spawn_in, supervise};
 pub use task_failures::TaskFailures;

@@ -3,7 +3,7 @@
 //! | the member | a port | by |
 //! |---|---|---|
 //! | is stopping | stops reading, withdraws its waits, delivers what was decided, and then closes | [`Shutdown`], within [`DRAIN_TIMEOUT`] |
-//! | was paused | runs no write whose client asked for a reply and has left meanwhile | [`Abandonment`], and [`HangupCheck`] |
+//! | was paused | runs no write whose client asked for a reply and has left meanwhile | [`Abandonment`], and [`ConnectionDriver`] |
 //! | is cut off | ends the waits that promise fresh state | [`Lifecycle::interrupted`] |
 //! | was replaced | ends all waits and subscriptions | [`Lifecycle::interrupted`] |
 //!
@@ -14,7 +14,7 @@
 //! Not here: how a member finds out that it is cut off or replaced (`member`), and how each protocol words an [`Interruption`].
 
 mod abandonment;
-mod hangup;
+mod driver;
 mod pause;
 mod round_time;
 mod socket;
@@ -30,9 +30,9 @@ use sim_hooks::{planted, reached};
 use tokio::sync::watch;
 
 pub use self::abandonment::{Abandonment, WRITE_DROPPED, count_abandoned_writes, write_metrics};
-pub use self::hangup::HangupCheck;
+pub use self::driver::{ClientLeft, ConnectionDriver, Delay, Received, Watch};
 use self::pause::PauseDetector;
-pub use self::round_time::{RoundTime, RoundTimer, poll_round};
+pub use self::round_time::{RoundTime, RoundTimer};
 pub use self::socket::close;
 pub(crate) use self::socket::{AcceptQueue, ClientSocket};
 pub use self::tasks::{Shutdown, Tasks};

@@ -1,6 +1,6 @@
 //! The one reading of the clock that a round needs. A round is what a connection does with the input of one read.
 //!
-//! A client's socket reads the clock after each read anyway, to notice a pause. [`poll_round`] hands that reading to the port, past TLS
+//! A client's socket reads the clock after each read anyway, to notice a pause. `poll_round` hands that reading to the driver, past TLS
 //! and whatever else lies between them.
 //!
 //! **Invariant** `ClockAfterInput`: a round's time is read after all of its input. So each of its requests had been sent by then, wherever
@@ -95,11 +95,8 @@ impl RoundTimer {
 }
 
 /// Adds what has arrived to `input`. Returns how much that is, which is 0 at the end of the stream, and the time of its round.
-///
-/// # Errors
-/// Those of the stream.
 #[inline]
-pub fn poll_round(
+pub(super) fn poll_round(
     stream: &mut (impl AsyncRead + Unpin),
     input: &mut impl BufMut,
     cx: &mut Context<'_>,

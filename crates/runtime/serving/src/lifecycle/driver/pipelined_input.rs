@@ -16,10 +16,10 @@ const AHEAD_BYTES_MAX: usize = 1 << 20;
 /// Reading ahead may take this fraction of the largest buffer that memory allows, so that it never gets a client refused.
 const MEMORY_DIVISOR: usize = 16;
 
-/// Call it after a read of `count` bytes, if the connection's last batch has waited for the log. It adds to `input` what else has arrived,
+/// Call it after a read of `count` bytes, if the connection's last batch has waited. It adds to `input` what else has arrived,
 /// and never waits. The end of the stream and its errors are left to the next read, so that the requests before them still run.
 #[inline]
-pub fn read_arrived(
+pub(super) fn read_arrived(
     stream: &mut (impl AsyncRead + Unpin),
     input: &mut impl BufMut,
     mut count: usize,

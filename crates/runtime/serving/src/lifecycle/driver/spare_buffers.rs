@@ -21,7 +21,7 @@ sim_hooks::process_local! {
 
 /// The timer of one connection's large buffers.
 #[derive(Debug, Default)]
-pub struct SpareBuffers(Option<Reprieve>);
+pub(super) struct SpareBuffers(Option<Reprieve>);
 
 /// The time for which one connection keeps its large buffers.
 #[derive(Debug)]
@@ -29,13 +29,13 @@ struct Reprieve(Pin<Box<Sleep>>);
 
 impl SpareBuffers {
     /// The capacity that a connection may keep for ever.
-    pub const IDLE_BYTES_MAX: usize = 32 << 10;
+    pub(super) const IDLE_BYTES_MAX: usize = 32 << 10;
 
     /// The capacity that it may keep for a moment.
-    pub const KEPT_BYTES_MAX: usize = 512 << 10;
+    pub(super) const KEPT_BYTES_MAX: usize = 512 << 10;
 
     /// Ready when buffers with a capacity of `bytes`, which exceeds [`IDLE_BYTES_MAX`](Self::IDLE_BYTES_MAX), must shrink.
-    pub fn poll_due(&mut self, cx: &mut Context<'_>, bytes: usize) -> Poll<()> {
+    pub(super) fn poll_due(&mut self, cx: &mut Context<'_>, bytes: usize) -> Poll<()> {
         self.poll_due_within(cx, bytes, buffer_bytes_max())
     }
 
