@@ -37,6 +37,17 @@ pub trait Disk: Send + 'static {
 
     /// Makes all creations and removals durable.
     fn sync_dir(&self) -> Result<(), DiskError>;
+
+    /// Says that a file of `bytes` will soon be needed. The disk may fill one with zeros in the background.
+    fn prepare(&self, _bytes: u64) {}
+
+    /// As [`create`](Disk::create), but the file is the prepared one, and its zeros are durable. `None` if none is ready.
+    fn create_prepared(&self, _name: &str) -> Result<Option<Self::File>, DiskError> {
+        Ok(None)
+    }
+
+    /// Gives back the space of a prepared file, also of one that an earlier process has left.
+    fn discard_prepared(&self) {}
 }
 
 /// One open file.

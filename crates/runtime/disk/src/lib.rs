@@ -12,6 +12,7 @@ mod on_demand;
 mod real_disk;
 mod reclaimer;
 mod room;
+mod spare;
 mod sync_switch;
 
 pub use conversion::{Conversion, ConversionError, DirectoryState};

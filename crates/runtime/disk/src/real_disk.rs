@@ -8,14 +8,16 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use rustix::fs::FlockOperation;
 use storage::{DIRECT_ALIGNMENT, Disk, DiskError, DiskFile};
+use types::sync::lock;
 
 use crate::full::retrying;
 use crate::hard_links::unshare;
 use crate::reclaimer::Reclaimer;
+use crate::spare::Spare;
 use crate::sync_switch::SyncSwitch;
 
 /// Locked while the directory is in use; its content means nothing.
@@ -40,6 +42,7 @@ pub struct RealDisk {
     path: PathBuf,
     directory: File,
     reclaimer: Reclaimer,
+    spare: Mutex<Spare>,
     syncs: Arc<SyncSwitch>,
     /// Holds the lock; the system releases it when the process ends, however it ends.
     _lock: File,
@@ -125,6 +128,7 @@ impl RealDisk {
                 path: path.to_owned(),
                 directory,
                 reclaimer: Reclaimer::default(),
+                spare: Mutex::new(Spare::new(path)),
                 syncs: Arc::default(),
                 _lock: lock,
             }),
@@ -230,6 +234,23 @@ impl Disk for RealDisk {
 
     fn sync_dir(&self) -> Result<(), DiskError> {
         self.directory.sync_all().map_err(|source| DiskError::new("sync", self.path.display(), source))
+    }
+
+    fn prepare(&self, bytes: u64) {
+        // Without syncs, nobody waits for the zeros to reach the device.
+        if !self.syncs.skips() {
+            lock(&self.spare).prepare(bytes);
+        }
+    }
+
+    fn create_prepared(&self, name: &str) -> Result<Option<RealFile>, DiskError> {
+        self.syncs.sync_skipped().map_err(|source| DiskError::new("sync", self.path.display(), source))?;
+        let is_taken = lock(&self.spare).take(&self.path.join(name));
+        is_taken.then(|| self.open(name)).transpose()
+    }
+
+    fn discard_prepared(&self) {
+        lock(&self.spare).discard();
     }
 }
 

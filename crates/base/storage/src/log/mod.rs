@@ -73,6 +73,10 @@ pub struct Log<D: Disk> {
     next_sector: u64,
     /// Whether that segment was found cut short.
     is_cut_short: bool,
+    /// Whether that segment was created from a prepared file. It then ends where the file does.
+    is_prepared: bool,
+    /// Whether the disk has been asked to prepare the segment after it.
+    is_next_announced: bool,
     chain: Chain,
     state: State<Entry>,
     pending: Pending,
@@ -118,6 +122,8 @@ impl<D: Disk> Log<D> {
             current: 1,
             next_sector: HEADER_SECTORS,
             is_cut_short: false,
+            is_prepared: false,
+            is_next_announced: false,
             chain: Chain::START,
             state: State::default(),
             pending: Pending::default(),

@@ -120,6 +120,7 @@ impl<D: Disk> Log<D> {
         let journal = options.journal.take();
         let mut scan = Scan::new(&options, keeps_records);
         let mut segments = load(&disk, &mut scan.report, &options.buggify)?;
+        disk.discard_prepared();
         let created = segments.is_empty();
         let mut log = Log::empty(disk, identity, options);
         if created {

@@ -52,7 +52,7 @@ pub(super) fn number(file_name: &str) -> Option<u64> {
     u64::from_str_radix(digits, 16).ok().filter(|_| is_ours)
 }
 
-/// Creates a segment, durably, without batches.
+/// Creates a segment, durably, without batches. It has at least `bytes`, and more if the disk has prepared a longer file.
 pub(super) fn create<D: Disk>(
     disk: &D,
     identity: Identity,
@@ -61,11 +61,17 @@ pub(super) fn create<D: Disk>(
     bytes: u64,
     options: &LogOptions,
 ) -> Result<Segment<D::File>, DiskError> {
-    let mut file = disk.create(&name(number))?;
+    let (mut file, prepared_bytes) = match disk.create_prepared(&name(number))? {
+        Some(file) => {
+            let size = file.size()?;
+            (file, size)
+        }
+        None => (disk.create(&name(number))?, 0),
+    };
     if buggify!(options.buggify, "storage.create.name_first") {
         disk.sync_dir()?;
     }
-    let bytes = bytes.max(HEADER_SECTORS * SECTOR_LEN as u64);
+    let bytes = bytes.max(HEADER_SECTORS * SECTOR_LEN as u64).max(prepared_bytes);
     file.allocate(bytes)?;
     if buggify!(options.buggify, "storage.create.room_first") {
         file.sync()?;

@@ -9,6 +9,7 @@ mod format;
 mod garbage;
 #[cfg(development)]
 mod planted;
+mod prepared;
 mod scrub;
 
 use std::collections::BTreeMap;

@@ -222,6 +222,7 @@ impl<D: Disk> Log<D> {
         self.next_sector += total;
         self.chain.push(low, stamp);
         self.settle(&pending, data);
+        self.announce_next_segment();
         if encoder.is_small() {
             self.encoder = encoder;
         }
@@ -267,11 +268,13 @@ impl<D: Disk> Log<D> {
     /// Starts a new segment if the batch does not fit. A batch that `empties` the log leaves a large segment too, so that it can be
     /// removed. One that was cut short is never extended: that would hide the cut.
     fn make_segment(&mut self, sectors: u64, empties: bool) -> Result<(), WriteLogError> {
-        let bytes_max = self.options.segment_bytes.min(if empties {
-            2 * GROWTH_BYTES
-        } else {
-            self.segment_bytes_wanted()
-        });
+        let bytes_max =
+            if empties { self.options.segment_bytes.min(2 * GROWTH_BYTES) } else { self.current_bytes_max() };
+        if empties {
+            // Whoever empties a log may need the space.
+            self.disk.discard_prepared();
+            self.is_next_announced = false;
+        }
         let is_cut_short = std::mem::take(&mut self.is_cut_short);
         let fits = (self.next_sector + sectors) * SECTOR_LEN as u64 <= bytes_max
             && !buggify!(self.options.buggify, "storage.roll.early")
@@ -284,6 +287,8 @@ impl<D: Disk> Log<D> {
             if let Some(full) = self.segments.get_mut(&self.current) {
                 full.end_sector = self.next_sector;
             }
+            self.is_prepared = created.bytes > bytes.max(HEADER_SECTORS * SECTOR_LEN as u64);
+            self.is_next_announced = false;
             self.segments.insert(number, created);
             (self.current, self.next_sector) = (number, HEADER_SECTORS);
         }
@@ -313,7 +318,21 @@ impl<D: Disk> Log<D> {
     /// Space comes back a segment at a time, so a small log has small segments. A large one has few files.
     fn segment_bytes_wanted(&self) -> u64 {
         let log_bytes: u64 = self.segments.values().map(|segment| segment.bytes).sum();
-        (log_bytes / 4).max(4 * GROWTH_BYTES)
+        (log_bytes / 4).max(4 * GROWTH_BYTES).min(self.options.segment_bytes)
+    }
+
+    /// Where the segment that is written ends.
+    fn current_bytes_max(&self) -> u64 {
+        if self.is_prepared { self.segments[&self.current].bytes } else { self.segment_bytes_wanted() }
+    }
+
+    /// Has the disk prepare the next segment once this one is half full. A batch that makes its file grow takes ten times as long as
+    /// others, and all members meet that at the same entry, so a quorum does not hide it.
+    fn announce_next_segment(&mut self) {
+        if !self.is_next_announced && 2 * self.next_sector * SECTOR_LEN as u64 >= self.current_bytes_max() {
+            self.is_next_announced = true;
+            self.disk.prepare(self.segment_bytes_wanted().next_multiple_of(SECTOR_LEN as u64));
+        }
     }
 
     /// The size to which a file grows that must hold `bytes`.
