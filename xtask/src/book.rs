@@ -18,9 +18,6 @@ use crate::needs;
 /// The folder of the contributors' book inside the built manual.
 const CONTRIBUTORS_OUTPUT: &str = "contributors/";
 
-/// The last table of a `book.toml`.
-const REDIRECTS: &str = "[output.html.redirect]";
-
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Book {
     Manual,
@@ -88,7 +85,7 @@ impl Book {
 
     /// mdBook wants the table of contents at the top of the sources, so it gets a copy of `docs/`.
     fn build(self, docs: &Path) -> anyhow::Result<()> {
-        let mut settings = self.read(docs, "book.toml")?;
+        let mut settings = self.read(docs, "book.toml")? + "\n[output.html.redirect]\n";
         for other in Book::ALL.into_iter().filter(|other| *other != self) {
             settings.extend(other.chapters(docs)?.iter().map(|chapter| self.redirect(chapter)));
         }
@@ -122,7 +119,7 @@ pub fn build() -> anyhow::Result<()> {
 /// Checks the links of the books, of the pages in `bench/` and `reliability/`, and of those in the repository's root.
 ///
 /// # Errors
-/// A link or a redirect is broken, or a page is not in the table of contents of its own book alone.
+/// A link is broken, or a page is not in the table of contents of its own book alone.
 pub fn check() -> anyhow::Result<()> {
     let faults = faults(&root().canonicalize()?)?;
     ensure!(faults.is_empty(), "{}", faults.join("\n"));
@@ -142,7 +139,6 @@ fn faults(root: &Path) -> anyhow::Result<Vec<String>> {
     }
     for book in Book::ALL {
         faults.extend(contents_faults(book, &pages, &docs)?);
-        faults.extend(redirect_faults(book, &pages, &docs)?);
     }
     Ok(faults)
 }
@@ -176,20 +172,6 @@ fn contents_faults(book: Book, pages: &BTreeMap<PathBuf, Page>, docs: &Path) -> 
     Ok(faults)
 }
 
-/// An old address must lead to a page and a heading that exist today.
-fn redirect_faults(book: Book, pages: &BTreeMap<PathBuf, Page>, docs: &Path) -> anyhow::Result<Vec<String>> {
-    let (settings, name) = (book.read(docs, "book.toml")?, format!("docs/{}book.toml", book.home()));
-    let (_, redirects) =
-        settings.split_once(REDIRECTS).with_context(|| format!("{name} lacks {REDIRECTS}"))?;
-    let mut faults = Vec::new();
-    for (from, to) in redirects.lines().filter_map(|line| line.strip_prefix("\"/")?.split_once("\" = ")) {
-        let link = to.trim_matches('"').replace(".html", ".md");
-        let fault = link_fault(pages, docs, &docs.join(from), &link);
-        faults.extend(fault.map(|fault| format!("{name}: /{from}: {fault}")));
-    }
-    Ok(faults)
-}
-
 fn pages(root: &Path) -> anyhow::Result<BTreeMap<PathBuf, Page>> {
     let mut paths = Vec::new();
     for folder in ["docs", "bench", "reliability"] {
@@ -210,19 +192,15 @@ mod tests {
         let root = dir.path().canonicalize().unwrap();
         fs::create_dir_all(root.join("docs/internals")).unwrap();
         fs::create_dir_all(root.join("docs/decisions")).unwrap();
-        let redirects =
-            "[output.html.redirect]\n\"/good.html\" = \"a.html#title\"\n\"/a.html#bad\" = \"b.html#title\"";
         for (name, text) in [
             ("README.md", "[good](docs/a.md#title) [good](docs) [bad](docs/c.md)"),
             ("docs/SUMMARY.md", "- [A](a.md)\n- [D](internals/d.md)"),
-            ("docs/book.toml", redirects),
             (
                 "docs/a.md",
                 "# Title\n[good](#title) [bad](b.md#title) [bad](../README.md) [good](internals/d.md)",
             ),
             ("docs/b.md", "# Other"),
             ("docs/internals/SUMMARY.md", "- [D](d.md)\n- [E](../decisions/e.md)"),
-            ("docs/internals/book.toml", REDIRECTS),
             ("docs/internals/d.md", "[good](../a.md#title)"),
             ("docs/decisions/e.md", ""),
             ("docs/decisions/f.md", ""),
@@ -235,7 +213,6 @@ mod tests {
             "docs/a.md: ../README.md: not a file of the books",
             "docs/b.md is not in docs/SUMMARY.md",
             "docs/internals/d.md does not belong in docs/SUMMARY.md",
-            "docs/book.toml: /a.html#bad: no such heading",
             "docs/decisions/f.md is not in docs/internals/SUMMARY.md",
         ];
         assert_eq!(faults(&root).unwrap(), expected);

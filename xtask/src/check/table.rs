@@ -226,7 +226,7 @@ fn services() -> Vec<Vec<Row>> { vec![
         full("gateway/planted-bugs", 15 * MIN).calls(nginx_guards::check).on(PLANTED_SERVER.build).needs(&[NGINX, OPENSSL])
             .guards("planted-server testing/e2e/clients/gateway"),
     ]),
-    guarding("atomic-commit transaction-recovery transaction-service", [
+    guarding("atomic-commit transaction-recovery transaction-service transaction-contract transaction-sql transaction-outbox", [
         gate("transactions/failover", 20 * S).runs("$e2e transactions"),
         quick("transactions/clients", 2 * MIN).runs("$e2e transactions clients").guards("clients/python"),
         full("transactions/traps", 5 * MIN).runs("$e2e transactions traps").guards("examples/bank"),
@@ -261,7 +261,7 @@ fn services() -> Vec<Vec<Row>> { vec![
         full("shop/soak", 65 * MIN).runs("$e2e soak --althing $release").needs(&[Root, IP, Package("nftables")]),
         full("shop/databases", 9 * MIN).runs("python3 -B testing/e2e/clients/shop/run.py $althing --databases --minutes 5").needs(OF_SUITES),
     ]),
-    guarding("clients/ lock-service transaction-service", [
+    guarding("clients/ lock-service transaction-service transaction-contract transaction-sql transaction-outbox", [
         full("libraries/conformance", 16 * MIN).runs("$e2e transactions clients -- --conformance -k conformance").guards("command-line")
             .needs(&[GO, IP, Package("golang-github-lib-pq-dev"), Package("golang-github-go-sql-driver-mysql-dev"), Package("etcd-client")]),
     ]),
@@ -336,7 +336,7 @@ fn clusters() -> Vec<Vec<Row>> { vec![
         full("limits/memcached", 2 * MIN).runs("$e2e limits memcached --althing $release").guards("memcached-port"),
         full("limits/zookeeper", 2 * MIN).runs("$e2e limits zookeeper --althing $release").guards("zookeeper-store zookeeper-port"),
         full("limits/locks", 2 * MIN).runs("$e2e limits locks --althing $release").guards("lock-index lock-service"),
-        full("limits/transactions", 2 * MIN).runs("$e2e limits transactions --althing $release").guards("transaction-service"),
+        full("limits/transactions", 2 * MIN).runs("$e2e limits transactions --althing $release").guards("transaction-service transaction-contract transaction-sql transaction-outbox"),
         full("limits/registry", 2 * MIN).runs("$e2e limits registry --althing $release").guards("registry-catalog registry-service"),
         full("limits/gateway", 2 * MIN).runs("$e2e limits gateway --althing $release").guards("gateway-control gateway-proxy"),
         full("limits/sagas", 2 * MIN).runs("$e2e limits sagas --althing $release").guards("saga-service"),
@@ -358,7 +358,7 @@ fn operations() -> Vec<Vec<Row>> { vec![
     guarding("crates/recovery recovery-core migrate", [
         gate("backup/undo", 5 * S).runs("$e2e backup undo"),
         full("backup/all", 15 * MIN).runs("$e2e backup"),
-        full("backup/forks", 3 * MIN).runs("$e2e backup forks").guards("saga-service transaction-service quorum-repair"),
+        full("backup/forks", 3 * MIN).runs("$e2e backup forks").guards("saga-service transaction-service transaction-contract transaction-sql transaction-outbox quorum-repair"),
         full("backup/narrow-link", 10 * MIN).runs("$e2e backup narrow-archive narrow-mirror"),
         full("backup/identity", 3 * MIN).runs("$e2e backup identity").guards("mirror archive restore quorum-repair transport"),
         full("backup/leftovers", MIN).runs("$e2e backup leftovers"),
@@ -381,7 +381,7 @@ fn operations() -> Vec<Vec<Row>> { vec![
         gate("released", 25 * S).runs("$e2e released").sharing(FixedPorts),
         full("upgrade/rights", 2 * MIN).runs("$e2e rights --released $latest"),
         full("upgrade/latest", 10 * MIN).runs("$e2e upgrade --released $latest services etcd"),
-        full("upgrade/mirrored", 10 * MIN).runs("$e2e upgrade --released $latest mirrored").guards("crates/recovery lock-service transaction-service")
+        full("upgrade/mirrored", 10 * MIN).runs("$e2e upgrade --released $latest mirrored").guards("crates/recovery lock-service transaction-service transaction-contract transaction-sql transaction-outbox")
             .needs(&[GO, Package("golang-github-lib-pq-dev"), Package("golang-github-go-sql-driver-mysql-dev")]),
     ]),
     guarding("crates/machines testing/e2e/src/cpus.rs", [
