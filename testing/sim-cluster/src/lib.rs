@@ -48,6 +48,7 @@ mod summary;
 mod sweep;
 mod system_quota;
 mod traces;
+mod upgrade;
 mod watchdog;
 mod wrong_clock;
 

@@ -72,8 +72,6 @@ impl Pair {
         // It has the source's `--backup-to`, if that has one.
         eventually(|| pair.mirror.admin().run("begin-anew"))?;
         await_replicas(&pair.mirror.admin())?;
-        // A fault could otherwise restart a member before the new cluster has raised its version by itself.
-        eventually(|| pair.mirror.admin().run("upgrade finalize"))?;
         Ok(pair)
     }
 

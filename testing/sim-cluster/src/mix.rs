@@ -42,6 +42,8 @@ pub enum Feature {
     PeerTls,
     Zones,
     InterruptedStart,
+    /// It is born at the last release's version, and finalized while the faults run.
+    Upgrade,
     LinkRates,
     Buggify,
     Knobs,
@@ -86,6 +88,7 @@ const SETTINGS: &[Row] = &[
     (PeerTls, "peer-tls", [Percent(20); 2]),
     (Zones, "zones", [Percent(33); 2]),
     (InterruptedStart, "interrupted-start", [Percent(33), Percent(15)]),
+    (Upgrade, "upgrade", [Percent(10); 2]),
     (LinkRates, "link-rates", [Percent(50); 2]),
     (Buggify, "buggify", [Percent(66); 2]),
     (Knobs, "knobs", [Percent(85); 2]),
@@ -103,7 +106,7 @@ pub fn features() -> impl Iterator<Item = (Feature, &'static str)> {
 }
 
 /// Features that one run cannot have together.
-const CONFLICTS: [(Feature, &[Feature]); 9] = [
+const CONFLICTS: [(Feature, &[Feature]); 10] = [
     (Bft, &[Mirror, Attrition, Lasting, Forks, Bucket, Narrow, Archive, Restore, Authentication]),
     // These bring faults, or tiny limits, which are causes for refusals.
     (
@@ -133,6 +136,8 @@ const CONFLICTS: [(Feature, &[Feature]); 9] = [
     (Bucket, &[Archive, Restore, Encryption, Knobs]),
     // It takes the members over for good, and copies of them would claim the archive.
     (Disks, &[Mild, Mirror, Attrition, Lasting, Forks, Bucket, Narrow, Archive, Restore]),
+    // These start further clusters, which would be born too old for this one's data, or check what only the newest version has.
+    (Upgrade, &[Bft, Mild, Mirror, Forks, Bucket, Archive, Restore, Authentication]),
     // A tiny window cannot fill a link.
     (Narrow, &[Knobs]),
 ];

@@ -28,7 +28,7 @@ use crate::setup::{KEY_FILE, Setup};
 use crate::site::Site;
 use crate::{
     actions, archive, attrition, bucket, client_tls, damage, disks, faults, first_start, forks, initial_root,
-    journal, lasting, mild, mirror, narrow,
+    journal, lasting, mild, mirror, narrow, upgrade,
 };
 
 /// A member is cut off after 3 s and stalled after 5 s, and then needs a few rounds of checks to act.
@@ -82,12 +82,18 @@ fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>
     if is_mild {
         refusals::watch();
     }
+    if setup.has(Feature::Upgrade) {
+        upgrade::arm(site);
+    }
     let mut pair = None;
     match setup.has(Feature::Mirror) {
         true => pair = Some(check("switchover", mirror::run(site, schedule))?),
         false => check("harness", inject(site, schedule))?,
     }
     heal(site)?;
+    if setup.has(Feature::Upgrade) {
+        check("the upgrade is finalized", upgrade::finish(&site.admin()))?;
+    }
     if is_mild {
         check("a refusal has a cause", refusals::check())?;
         check("nothing is declared a copy", mild::check_nothing_is_declared(site))?;
@@ -204,8 +210,7 @@ fn start(site: &mut Site) -> anyhow::Result<Vec<Running>> {
 
 fn create_keyspaces(admin: &Client, setup: &Setup) -> anyhow::Result<()> {
     await_replicas(admin)?;
-    // A cluster in which an initial member has restarted cannot know that it is new, and so waits for this.
-    admin.insist("upgrade finalize", "pbft stays at version")?;
+    upgrade::check_birth(admin, setup)?;
     if setup.mix.services.iter().any(|service| service.uses_system) {
         admin.insist("keyspace create system", "already exists")?;
     }

@@ -253,7 +253,7 @@ impl Service {
         let is_plain = SERVICES.iter().chain(APPLICATIONS).any(|it| it.name == self.name);
         let fits = match feature {
             Feature::Bft => self.name == SERVICES[0].name,
-            Feature::Mirror | Feature::Lasting | Feature::Attrition => is_plain,
+            Feature::Mirror | Feature::Lasting | Feature::Attrition | Feature::Upgrade => is_plain,
             // What goes on after the fork may be a single member.
             Feature::Forks => is_plain && !self.needs_three_members(),
             Feature::Mild => NEVER_REFUSED.contains(&self.name),

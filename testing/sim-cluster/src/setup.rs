@@ -16,7 +16,7 @@ use crate::lasting::{Lasting, SMALL_MEMORY};
 use crate::mix::{Feature, Mix, rng_of};
 use crate::races::replicas;
 use crate::services::CACHE;
-use crate::{archive, attrition, bucket, first_start, forks, mix, outside};
+use crate::{archive, attrition, bucket, first_start, forks, mix, outside, upgrade};
 
 /// Holds the key of clusters that encrypt their data.
 pub const KEY_FILE: &str = "data.key";
@@ -109,6 +109,11 @@ impl Setup {
             },
             mix,
         };
+        // Only the feature turns this knob, because the run must then finalize.
+        setup.knobs.remove(upgrade::KNOB);
+        if setup.has(Feature::Upgrade) {
+            setup.knobs.insert(upgrade::KNOB.to_owned(), seed);
+        }
         setup.flags = [setup.draw_settings(), setup.needed_flags()].concat();
         Ok(setup)
     }

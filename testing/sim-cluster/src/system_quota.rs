@@ -32,7 +32,6 @@ pub struct SystemQuota;
 impl SystemQuota {
     pub fn new(cluster: &Cluster) -> anyhow::Result<SystemQuota> {
         let admin = cluster.althing(0);
-        eventually(|| admin.run("upgrade finalize"))?;
         admin.insist("keyspace create system", "already exists").map(|()| SystemQuota)
     }
 }

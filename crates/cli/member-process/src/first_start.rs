@@ -16,7 +16,6 @@ use std::path::Path;
 use config::Config;
 use config::settings::Settings;
 use config::undecided::Undecided;
-use keyspaces::{KeyspaceError, Keyspaces};
 use member::Context;
 use report::failure::Failure;
 use serving::client_port::ListenerKind;
@@ -99,20 +98,6 @@ impl Pending {
 /// Whether this is the first start of one of a new cluster's initial members.
 pub(super) fn is_founding(config: &Config) -> bool {
     config.founding && !node::holds_member(&config.data_dir)
-}
-
-/// Raises a new cluster to this program's version. The cluster does so by itself only if no member has restarted, and every member
-/// restarts at the end of its first start.
-pub(super) async fn raise_version(keyspaces: &Keyspaces) -> Result<(), Failure> {
-    let store = keyspaces.default_store();
-    if !store.trusts_peers() || store.version() >= keyspaces.supported_version() {
-        return Ok(());
-    }
-    match keyspaces.finalize().await {
-        // Beside a member of an older release, the cluster stays at that release's version.
-        Ok(_) | Err(KeyspaceError::NotUpgraded(_)) => Ok(()),
-        Err(error) => Err(Failure::new(error)),
-    }
 }
 
 /// Creates a directory in the data directory, durably.

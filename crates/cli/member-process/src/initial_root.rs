@@ -18,7 +18,7 @@ use etcd_machine::{AuthChange, Caller, Command, ROOT, Secret, User};
 use member::Context;
 use report::failure::Failure;
 
-use super::first_start::{is_founding, raise_version};
+use super::first_start::is_founding;
 
 /// In the data directory of a member that has not seen authentication on yet.
 pub const MARKER: &str = "awaiting-authentication";
@@ -94,7 +94,6 @@ impl InitialRoot {
                 Ok(true)
             }
             Step::Propose(changes) => {
-                raise_version(&context.keyspaces).await?;
                 for change in changes {
                     // A refusal means that another member was faster. The next reading tells.
                     store

@@ -29,7 +29,7 @@ use timeline::Survey;
 use tokio::time::{Instant, sleep, timeout};
 use types::with_sources;
 
-use super::first_start::{is_founding, mark, raise_version, unmark};
+use super::first_start::{is_founding, mark, unmark};
 use super::restore_from::remove_temporary_users;
 
 /// In the data directory of a member for which the decision is open.
@@ -121,10 +121,6 @@ async fn await_end(context: &Context) -> Result<(), Failure> {
             record(context, Sighting::Backups)?;
         }
         if let Some(contents) = contents(context).await {
-            // A restore needs the version, and after the restart the cluster would not raise it by itself.
-            if let Err(failure) = raise_version(&context.keyspaces).await {
-                tracing::debug!("the cluster's version is not raised yet: {failure}");
-            }
             let own = context.undecided().borrow().as_ref().map(|it| it.sighting.clone());
             if is_over(own.as_ref(), peers, contents) {
                 await_clean_up(context).await;

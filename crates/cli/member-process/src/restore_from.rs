@@ -24,7 +24,7 @@ use restore::{Options, Prepared};
 use serving::client_port::ListenerKind;
 use timeline::{Survey, time};
 
-use super::first_start::{is_founding, mark, raise_version};
+use super::first_start::{is_founding, mark};
 
 const MARKER: &str = "restoring";
 /// In that directory: the time of `--restore-at`. An age such as "10m ago" must mean the same after an interruption.
@@ -165,11 +165,6 @@ impl Restore {
                 (None | Some(true), _) => tokio::time::sleep(POLL_INTERVAL).await,
                 (Some(false), None) => {
                     let found = self.fetch(&context.config, &scratch).await?;
-                    // An older version cannot store all that a backup may have.
-                    while let Err(failure) = raise_version(&context.keyspaces).await {
-                        tracing::warn!("--restore-from waits for the cluster's version: {failure}");
-                        tokio::time::sleep(RETRY_DELAY).await;
-                    }
                     archive::record_restore(&context.keyspaces, &found.fetched.ancestry).await;
                     fetched = Some(found);
                 }

@@ -2,6 +2,7 @@
 
 use consensus_dispatch::ProtocolNumber;
 use disk::OpenDiskError;
+use state_machine::Version;
 use transport::InvalidUrl;
 use types::{BrokenInvariant, NodeId};
 
@@ -29,6 +30,18 @@ pub enum StartError {
         last: String,
         /// Those of this start.
         now: String,
+    },
+    /// Another member runs, and is bound to a version that this program does not serve.
+    #[error(
+        "the member at {url} runs at cluster version {version}, and this release runs only beside release 0.8.0 at version 7; \
+         nothing was changed. For a rolling upgrade, first upgrade every member to 0.8.0 and run `althing upgrade finalize`. \
+         Or take a backup, stop all members, and start them with this release"
+    )]
+    OldCluster {
+        /// Its peer URL.
+        url: String,
+        /// What it is bound to.
+        version: Version,
     },
     /// The member could not learn its identity from the cluster.
     #[error(transparent)]

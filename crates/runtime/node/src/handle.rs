@@ -118,7 +118,7 @@ impl Handle {
         Version(self.shared.version.load(Ordering::Acquire))
     }
 
-    /// Makes `version` the group's active version, unless that is as high. Every member must be bound to it. Under BFT it has no effect.
+    /// Makes `version` the group's active version, unless that is as high. Every member that takes part must be bound to it. Under BFT it has no effect.
     ///
     /// # Errors
     /// [`ProposeError`]; it is safe to try again.
@@ -387,17 +387,22 @@ impl Handle {
     /// What this member waits for before it may serve clients; `None` once it may. Until then the machine's reader
     /// may show an older state than before the restart.
     pub fn waiting(&self) -> Option<Waiting> {
-        *self.shared.waiting.borrow()
+        let waiting = *self.shared.waiting.borrow();
+        if waiting.is_none() && self.shared.is_withheld() {
+            // A quorum has yet to raise the group's version.
+            return Some(Waiting::for_quorum(self.leader().is_some()));
+        }
+        waiting
     }
 
-    /// Waits until this member may serve clients: it has applied all that it may have served before, and published its name
-    /// and client URLs. Returns `false` if the node failed before.
+    /// Waits until this member may serve clients: it has applied all that it may have served before, has published its name
+    /// and client URLs, and its group is at a version that is served. Returns `false` if the node failed before.
     pub fn wait_ready(&self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             let mut waiting = self.shared.waiting.subscribe();
             let mut failure = self.shared.failure.subscribe();
             tokio::select! {
-                ready = waiting.wait_for(Option::is_none) => ready.is_ok(),
+                ready = waiting.wait_for(|it| it.is_none() && !self.shared.is_withheld()) => ready.is_ok(),
                 _ = failure.wait_for(Option::is_some) => false,
             }
         })

@@ -130,6 +130,12 @@ pub fn check_peer_port(config: &Config, url: &str) -> io::Result<()> {
 
 /// Asks the member at `url` for the membership.
 pub(crate) fn ask(config: &Config, url: &str) -> io::Result<JoinResponse> {
+    let answer = ask_with_version(config, url)?;
+    Ok(JoinResponse { protocol: split_version(answer.protocol).0, ..answer })
+}
+
+/// As [`ask`], but the protocol still has the version that the member is bound to.
+pub(crate) fn ask_with_version(config: &Config, url: &str) -> io::Result<JoinResponse> {
     let nobody = NodeId(0);
     let hello = Hello {
         purpose: Purpose::AskMembers,
@@ -140,8 +146,7 @@ pub(crate) fn ask(config: &Config, url: &str) -> io::Result<JoinResponse> {
         incarnation: 0,
         signature: UNSIGNED,
     };
-    let answer = exchange(config, url, &hello)?.members;
-    Ok(JoinResponse { protocol: split_version(answer.protocol).0, ..answer })
+    Ok(exchange(config, url, &hello)?.members)
 }
 
 /// The answer to a greeting that asks for the members.

@@ -40,6 +40,7 @@ mod dispatcher;
 mod driven;
 mod errors;
 mod fail_stop;
+mod first_version;
 mod frame_router;
 mod group_commit;
 mod handle;

@@ -17,7 +17,7 @@ use futures_util::future::BoxFuture;
 use member_starts::Position;
 use scheduler::Class;
 use sim_hooks::planted;
-use state_machine::{LEASE_DRIFT_PPM, Version};
+use state_machine::LEASE_DRIFT_PPM;
 use storage::Disk;
 use tokio::sync::oneshot;
 use transport::{Acceptor, Listening, Outbox, Peers};
@@ -36,6 +36,7 @@ use crate::disk_thread::DiskThread;
 use crate::driven::Driven;
 use crate::errors::{NodeError, StartError};
 use crate::fail_stop::{self, contain};
+use crate::first_version;
 use crate::frame_router::FrameRouter;
 use crate::handle::{Handle, MachineHandle};
 use crate::identify::{Identified, identify};
@@ -100,6 +101,7 @@ impl Node {
         config.check()?;
         // Identify before listening. Otherwise members that start together would accept each other's requests and not answer them.
         let (protocol, identified) = identify(config)?;
+        first_version::check_peers(config, protocol, &identified)?;
         dispatch!(protocol, P => launch::<P>(config, identified, opener))
     }
 
@@ -195,7 +197,6 @@ fn launch<P: Driven>(
         FaultModel::Crash => None,
         FaultModel::Byzantine => Some(bootstrap::keys(config, &mut identified, &listeners)?),
     };
-    let is_bootstrapped = !identified.is_written && identified.identity.is_initial_member;
     let buggify = sim_hooks::buggify();
     let stores = Stores::open(config, identified, opener, &buggify)?;
     stores.log_report();
@@ -206,12 +207,9 @@ fn launch<P: Driven>(
     if let (None, Some(directory)) = (&config.group, member_dir.clone()) {
         let applied = state.members.as_ref().map(|members| &members.membership);
         address_file::check_and_record(config, &directory, &identity, applied)?;
-        let stored =
-            MemberIdentity::read_versioned(&directory)?.map_or(Version::UNBOUND, |(_, version)| version);
-        config.port.version.open(stored, move |version| MemberIdentity::raise_version(&directory, version));
     }
-    if config.group.is_none() && is_bootstrapped && recovery.created {
-        config.port.version.set_bootstrapped();
+    if config.group.is_none() {
+        first_version::bind(config, &identity, member_dir.as_deref())?;
     }
 
     let count_start = || CountedStart::count(member_dir.as_deref(), &config.name);

@@ -235,7 +235,17 @@ impl Shared {
         if has_changed && let Err(error) = self.member_version.raise(version) {
             tracing::warn!("cannot bind this member to version {version}: {error}");
         }
+        if has_changed {
+            // Wakes those who wait for a version that is served.
+            self.waiting.send_modify(|_| {});
+        }
         has_changed
+    }
+
+    /// Whether the group's version is too old to serve clients at.
+    #[inline]
+    pub(crate) fn is_withheld(&self) -> bool {
+        self.member_version.withholds(Version(self.version.load(Ordering::Acquire)))
     }
 
     /// Records that this member was removed, and stops it. It never starts again on this data.

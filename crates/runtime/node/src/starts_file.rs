@@ -106,7 +106,6 @@ impl CountedStart {
             unclean_starts,
             peers,
             byzantine_max,
-            version: config.port.version.clone(),
             clock: Box::new(move || clock.mono()),
             metrics: shared.metrics.peers.clone(),
             store: files.clone(),

@@ -12,6 +12,7 @@ use types::{Buggify, Epoch, Slot, SlotState, Wire};
 use crate::applied_mark::AppliedMark;
 use crate::config::{Config, Durability, Storage};
 use crate::errors::StartError;
+use crate::first_version;
 use crate::identify::Identified;
 use crate::member_file::MemberIdentity;
 use crate::rebuild::{self, Rebuilder};
@@ -79,8 +80,9 @@ impl Stores {
         identified: Identified,
         opener: &mut dyn OpenState,
     ) -> Result<Stores, StartError> {
-        let Identified { identity, is_written } = identified;
         let member = directory.join("member");
+        let founds_cluster = config.group.is_none() && first_version::founds_now(&identified, &member);
+        let Identified { identity, is_written } = identified;
         let (log_path, state_path) = (member.join("log"), member.join("state"));
         let keys = config.encryption.as_ref();
         let options = LogOptions { starts_small: config.group.is_some(), ..options };
@@ -89,6 +91,9 @@ impl Stores {
             let disk = RealDisk::open(&log_path)?;
             if !is_written && !identity.is_initial_member {
                 identity.write(&member)?; // before the log exists, because the flags alone do not give a joining member's id
+            }
+            if founds_cluster {
+                first_version::mark_founded(&member)?;
             }
             let sync_switch = disk.sync_switch();
             let opened = KeyedLog::open_index(disk, log_owner(&identity), options, keys);

@@ -34,7 +34,7 @@ pub struct VersionAnswer {
     pub supported: Version,
     /// The version that it is bound to.
     pub bound: Version,
-    /// Its replicas. Empty if its program supports nothing above [`Version::BASE`].
+    /// Its origin and its replicas.
     pub report: VersionReport,
 }
 

@@ -62,7 +62,9 @@ pub(crate) enum DialError {
     OtherProtocol { theirs: ProtocolNumber, ours: ProtocolNumber },
     #[error("it knows us by another key than the one in member/key; bring back the right one")]
     OtherKey,
-    #[error("it runs a version of althing that is older than the cluster version; upgrade it")]
+    #[error(
+        "it runs a release of althing that is older than the cluster version; install this release there, and restart it"
+    )]
     TooOld,
     #[error(
         "it has found another process of member {ours} or of a peer, so this one runs on a copy of that member's disk, or follows a copy; stop the copies"

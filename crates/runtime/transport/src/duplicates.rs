@@ -29,7 +29,7 @@ pub struct Duplicate {
     pub copy: IpAddr,
 }
 
-/// The processes that were refused. They stay refused while the member is down, since their disks lack what it has promised since.
+/// The processes that were refused, for reports.
 #[derive(Debug, Default)]
 pub struct Duplicates(Mutex<VecDeque<Refused>>);
 
@@ -39,13 +39,6 @@ struct Refused {
     incarnation: u64,
     first: Instant,
     last: Instant,
-}
-
-/// The process that is the member.
-#[derive(Clone, Copy)]
-pub(crate) struct Resident {
-    pub(crate) incarnation: u64,
-    pub(crate) address: SocketAddr,
 }
 
 impl Duplicates {
@@ -68,25 +61,20 @@ impl Duplicates {
         all.push_front(Refused { duplicate, incarnation, first: now, last: now });
     }
 
-    pub(crate) fn has(&self, hello: &Hello) -> bool {
-        lock(&self.0).iter().any(|refused| refused.has_sent(hello))
-    }
-
-    /// Whether `hello`, which came from `copy`, is that of a second process.
-    pub(crate) fn refuses(
+    /// Notes that `hello`, which came from `copy`, is that of a second process. `original` is where the member itself answers, if that is known.
+    pub(crate) fn note_second_process(
         &self,
         hello: &Hello,
         copy: IpAddr,
-        resident: Option<Resident>,
+        original: Option<SocketAddr>,
         now: Instant,
-    ) -> bool {
+    ) {
         let mut all = lock(&self.0);
         let known = all.iter().position(|refused| refused.has_sent(hello)).and_then(|at| all.remove(at));
-        let refused = match (known, resident) {
-            (_, Some(resident)) if resident.incarnation == hello.incarnation => return false,
-            (None, None) => return false,
+        let refused = match (known, original) {
+            (None, None) => return,
             (Some(known), _) => Refused { last: now, ..known },
-            (None, Some(Resident { address: original, .. })) => {
+            (None, Some(original)) => {
                 tracing::warn!(peer = %hello.from, %original, %copy, "refused a second process of a member");
                 let duplicate = Duplicate { member: hello.from, original: Some(original), copy };
                 Refused { duplicate, incarnation: hello.incarnation, first: now, last: now }
@@ -94,7 +82,6 @@ impl Duplicates {
         };
         all.truncate(REMEMBERED_MAX - 1);
         all.push_front(refused);
-        true
     }
 }
 
@@ -110,31 +97,28 @@ mod tests {
     use crate::frame::{Purpose, UNSIGNED};
 
     #[test]
-    fn only_a_process_that_was_seen_beside_the_member_is_refused() {
+    fn a_second_process_is_reported_while_it_keeps_dialing() {
         let (duplicates, start) = (Duplicates::default(), Instant::now());
+        let at = |second| start + Duration::from_secs(second);
         let address = SocketAddr::from(([127, 0, 0, 1], 2380));
-        for (what, second, incarnation, resident, is_refused, is_reported) in [
-            ("a restart", 0, 1, Some(1), false, false),
-            ("a move", 0, 2, None, false, false),
-            ("a clone", 0, 3, Some(2), true, false),
-            ("the clone while the member is down", 3, 3, None, true, true),
-            ("the member's restart", 4, 4, Some(4), false, true),
-            ("the same after the clone has stopped", 9, 4, Some(4), false, false),
-            ("the clone at the member's URL", 10, 3, Some(3), false, false),
-        ] {
-            let now = start + Duration::from_secs(second);
-            let hello = Hello {
-                purpose: Purpose::Rpc,
-                protocol: Default::default(),
-                cluster: 1,
-                from: NodeId(3),
-                to: NodeId(1),
-                incarnation,
-                signature: UNSIGNED,
-            };
-            let resident = resident.map(|incarnation| Resident { incarnation, address });
-            assert_eq!(duplicates.refuses(&hello, address.ip(), resident, now), is_refused, "{what}");
-            assert_eq!(!duplicates.current(now).is_empty(), is_reported, "{what}");
-        }
+        let hello = Hello {
+            purpose: Purpose::Rpc,
+            protocol: Default::default(),
+            cluster: 1,
+            from: NodeId(3),
+            to: NodeId(1),
+            incarnation: 3,
+            signature: UNSIGNED,
+        };
+        duplicates.note_second_process(&hello, address.ip(), Some(address), at(0));
+        assert_eq!(duplicates.current(at(0)), [], "one greeting proves nothing");
+
+        // The member is down by now.
+        duplicates.note_second_process(&hello, address.ip(), None, at(3));
+        assert_eq!(
+            duplicates.current(at(4)),
+            [Duplicate { member: NodeId(3), original: Some(address), copy: address.ip() }]
+        );
+        assert_eq!(duplicates.current(at(9)), []);
     }
 }

@@ -18,7 +18,6 @@ use bytes::{Bytes, BytesMut};
 use member_starts::{Admission, Claim, Greeting, View};
 use types::{NodeId, Wire};
 
-use crate::duplicates::Resident;
 use crate::frame::{Frame, FrameError, HEADER_LEN, Hello, answer_frame, next_frame};
 use crate::peer_set::Peers;
 use crate::starts::Starts;
@@ -102,9 +101,8 @@ pub(crate) fn receive(
         }
         Admission::Undecided | Admission::PartOfCopy => {}
         Admission::SecondProcess => {
-            let resident =
-                peers.starts().address_of(member).map(|address| Resident { incarnation: 0, address });
-            peers.metrics().duplicates.refuses(hello, source, resident, Instant::now());
+            let original = peers.starts().address_of(member);
+            peers.metrics().duplicates.note_second_process(hello, source, original, Instant::now());
         }
         Admission::OldDisk => {
             tracing::warn!(peer = %member, %source, "a member has started on an old copy of its disk");

@@ -7,7 +7,7 @@
 //!   log, state, strangers ──▶ Roster ──▶ links are made, re-made and ended while the node runs
 //! ```
 //!
-//! Group 0 and eventual keyspaces have such connections of their own. From cluster version 3, all other groups share one set (`shared`).
+//! Group 0 and eventual keyspaces have such connections of their own. All other groups share one set (`shared`).
 //! Of each member, only the process with the newest start is talked to (`starts`).
 
 mod address;
@@ -17,7 +17,6 @@ mod frame;
 #[cfg(development)]
 pub mod fuzzing;
 mod introduction;
-mod legacy;
 mod link;
 mod link_threads;
 mod listen;

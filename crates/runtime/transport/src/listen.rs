@@ -22,19 +22,20 @@ use consensus_dispatch::ProtocolNumber;
 use member_starts::Admission;
 use os::Wakeup;
 use rustix::event::{PollFd, PollFlags, poll};
-use sim_hooks::{planted, reached};
-use state_machine::{Feature, Version};
+use sim_hooks::reached;
+use state_machine::Version;
 use types::sync::lock;
 use types::{NodeId, Wire};
 
 use crate::frame::{Frame, FrameError, HELLO_LEN, Hello, Purpose, Verdict, answer_frame, next_frame};
+use crate::introduction;
 use crate::link::shut;
 use crate::peer_set::Peers;
 use crate::port::{GroupAcceptor, PeerPort};
 use crate::shared::Demux;
+use crate::starts::announces_start;
 use crate::stream::PeerStream;
-use crate::version::split_version;
-use crate::{introduction, legacy};
+use crate::version::{split_version, with_version};
 
 /// Takes what peers send. Called on the connection's own thread, which may be blocked to slow the peer down.
 pub trait Deliver: Send + Sync + 'static {
@@ -96,14 +97,8 @@ struct Connections {
     /// Everything that is open, so that it can be closed.
     open: BTreeMap<u64, Arc<TcpStream>>,
     /// Which of them carries a lane, of the shared connections or not.
-    lanes: BTreeMap<(NodeId, Lane, bool), LaneHolder>,
+    lanes: BTreeMap<(NodeId, Lane, bool), u64>,
     stopping: bool,
-}
-
-struct LaneHolder {
-    number: u64,
-    incarnation: u64,
-    since: Instant,
 }
 
 /// Why a connection ended.
@@ -123,6 +118,10 @@ enum Ended {
     Removed { theirs: NodeId },
     #[error("it runs {theirs}, we run {ours}; start all members with the same --consensus")]
     OtherProtocol { theirs: ProtocolNumber, ours: ProtocolNumber },
+    #[error(
+        "member {theirs} runs a release before 0.8.0, which cannot run beside this one; install this release there, and restart it"
+    )]
+    OldRelease { theirs: NodeId },
     #[error("it says that it is member {theirs}, whose key is another")]
     OtherKey { theirs: NodeId },
     #[error("{theirs} is not a member, as far as this one knows")]
@@ -283,6 +282,7 @@ impl<D: Deliver> Acceptor<D> {
             Ended::OtherMember { .. }
             | Ended::Removed { .. }
             | Ended::OtherProtocol { .. }
+            | Ended::OldRelease { .. }
             | Ended::NotFollowed { .. }
             | Ended::SecondProcess { .. } => false,
             // It may have just been added, so it is noted like any other node that shows an id.
@@ -315,10 +315,7 @@ impl<D: Deliver> Acceptor<D> {
             Purpose::Rpc => return self.peers.hand_to_rpc(&hello, stream),
         };
         self.peers.metrics().visitors.note(address.ip(), Ok(from));
-        self.take_lane(
-            (from, lane, is_shared),
-            LaneHolder { number, incarnation: hello.incarnation, since: Instant::now() },
-        );
+        self.take_lane((from, lane, is_shared), number);
         let is_of_group_0 = matches!(hello.purpose, Purpose::Talk(_));
         let _connected = is_of_group_0.then(|| self.port.starts.connected(from, hello.incarnation));
         self.deliver.connected(from);
@@ -346,7 +343,6 @@ impl<D: Deliver> Acceptor<D> {
         let supported = if is_anonymous(hello) { 0 } else { Version::SUPPORTED.0 };
         let mut answer = answer_frame(supported.into(), &self.peers.join_response().to_bytes()).to_vec();
         if !is_anonymous(hello) {
-            // A peer of version 1 reads only the first frame.
             answer.extend(answer_frame(0, &self.port.version.report().to_bytes()));
         }
         stream.write_all(&answer).ok();
@@ -419,13 +415,10 @@ impl<D: Deliver> Acceptor<D> {
     ) -> Result<(Verdict, Option<Ended>), Ended> {
         let (starts, theirs) = (&self.port.starts, hello.from);
         let not_followed = (Verdict::NotFollowed, Some(Ended::NotFollowed { theirs }));
-        let second_process = || {
-            reached!("a second process of a member is refused");
-            (Verdict::SecondProcess, Some(Ended::SecondProcess { theirs }))
-        };
-        if !starts.is_expected_of(hello.incarnation) {
-            let is_refused = self.is_legacy_second_process(hello, address);
-            return Ok(if is_refused { second_process() } else { (Verdict::Welcome, None) });
+        if !announces_start(hello.incarnation) {
+            // That release then reports that this member runs a later one.
+            let protocol = with_version(self.me.protocol, Version::SUPPORTED);
+            return Ok((Verdict::OtherProtocol(protocol), Some(Ended::OldRelease { theirs })));
         }
         let welcome = (Verdict::Process(self.me.incarnation), None);
         if !matches!(hello.purpose, Purpose::Talk(_)) {
@@ -435,24 +428,16 @@ impl<D: Deliver> Acceptor<D> {
         match introduction::receive(stream, &self.peers, hello, address.ip().to_canonical()) {
             Ok(Admission::Known | Admission::Replaces) => Ok(welcome),
             Ok(Admission::Undecided | Admission::OldDisk) => Ok(not_followed),
-            Ok(Admission::SecondProcess | Admission::PartOfCopy) => Ok(second_process()),
+            Ok(Admission::SecondProcess | Admission::PartOfCopy) => {
+                reached!("a second process of a member is refused");
+                Ok((Verdict::SecondProcess, Some(Ended::SecondProcess { theirs })))
+            }
             // The dialer hangs up if it follows another process of this member.
             Err(error) => {
                 tracing::debug!(peer = %theirs, %address, "a peer has not announced its start: {error}");
                 Err(Ended::NotFollowed { theirs })
             }
         }
-    }
-
-    fn is_legacy_second_process(&self, hello: &Hello, address: SocketAddr) -> bool {
-        planted!(CloneReplacesMember => return false);
-        let connections = self.lock();
-        let of_member = connections.lanes.iter().filter(|((member, ..), _)| *member == hello.from);
-        let others = of_member.filter(|(_, holder)| holder.incarnation != hello.incarnation);
-        let rival = others.map(|(_, holder)| holder.since).max();
-        drop(connections);
-        self.port.version.has(Feature::HistoryIdentity)
-            && legacy::is_second_process(&self.peers, hello, address, rival)
     }
 
     /// Reads a connection that this group has to itself.
@@ -524,10 +509,10 @@ impl<D: Deliver> Acceptor<D> {
         Some(number)
     }
 
-    fn take_lane(&self, lane: (NodeId, Lane, bool), holder: LaneHolder) {
+    fn take_lane(&self, lane: (NodeId, Lane, bool), number: u64) {
         let mut connections = self.lock();
-        if let Some(old) = connections.lanes.insert(lane, holder)
-            && let Some(stream) = connections.open.get(&old.number)
+        if let Some(old) = connections.lanes.insert(lane, number)
+            && let Some(stream) = connections.open.get(&old)
         {
             shut(stream);
         }
@@ -536,7 +521,7 @@ impl<D: Deliver> Acceptor<D> {
     fn unregister(&self, number: u64) {
         let mut connections = self.lock();
         connections.open.remove(&number);
-        connections.lanes.retain(|_, holder| holder.number != number);
+        connections.lanes.retain(|_, holder| *holder != number);
     }
 
     fn lock(&self) -> MutexGuard<'_, Connections> {

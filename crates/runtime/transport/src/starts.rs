@@ -5,8 +5,7 @@
 //!   hello ──▶ verdict Process, if the dialer is the followed process         every other connection
 //! ```
 //!
-//! Starts are announced from cluster version 7. A PBFT cluster stays at version 1, so there the id of the dialing process shows whether its
-//! program announces starts. Nothing is announced to a member that does not ask.
+//! The id of a dialing process shows whether its program announces starts. Releases before 0.8.0 do not, and are refused.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -22,7 +21,6 @@ use member_starts::{
     Position, Rival, View, Vouch,
 };
 use sim_hooks::{planted, reached};
-use state_machine::Feature;
 use types::sync::lock;
 use types::{NodeId, Time};
 
@@ -30,14 +28,18 @@ use crate::frame::{Hello, Purpose};
 use crate::link::Link;
 use crate::peer_metrics::PeerRegistry;
 use crate::rtt;
-use crate::version::MemberVersion;
 
-/// The upper half of the id of a process that announces its start. Release 0.7.0 draws all 64 bits at random.
+/// The upper half of the id of a process that announces its start. Earlier releases draw all 64 bits at random.
 const ANNOUNCES: u64 = 0x7374_6172;
 
 /// Makes the id of a process from a random number.
 pub fn process_id(random: u32) -> u64 {
     ANNOUNCES << 32 | u64::from(random)
+}
+
+/// Whether the program of this process announces its start.
+pub(crate) fn announces_start(process: u64) -> bool {
+    process >> 32 == ANNOUNCES
 }
 
 /// What a member's disk does for its [`Starts`]. Both calls may wait for the disk.
@@ -71,8 +73,6 @@ pub struct StartsConfig {
     pub peers: Vec<StoredPeer>,
     /// Under BFT, how many members may be faulty.
     pub byzantine_max: Option<usize>,
-    /// The version that this member is bound to.
-    pub version: Arc<MemberVersion>,
     /// The clock that times group 0's probes.
     pub clock: Box<dyn Fn() -> Time + Send + Sync>,
     /// Where group 0 counts its traffic.
@@ -97,8 +97,6 @@ struct State {
     /// Once set, this process exchanges nothing more with its peers.
     is_old: bool,
     unclean_starts: Vec<u64>,
-    byzantine_max: Option<usize>,
-    version: Arc<MemberVersion>,
     /// `None` unless it is open.
     store: Option<Arc<dyn StartsStore>>,
     clock: Option<Box<dyn Fn() -> Time + Send + Sync>>,
@@ -124,8 +122,7 @@ pub(crate) struct Connected<'a>(&'a Starts, IncomingLane);
 impl Starts {
     /// Begins a run of the member.
     pub fn open(&self, config: StartsConfig) {
-        let StartsConfig { own, unclean_starts, peers, byzantine_max, version, clock, metrics, store } =
-            config;
+        let StartsConfig { own, unclean_starts, peers, byzantine_max, clock, metrics, store } = config;
         let peers = peers.into_iter().map(|it| (it.member, Peer::restored(it.record))).collect();
         let is_believed = byzantine_max.unwrap_or(0) == 0;
         planted!(OldDiskVotes => let is_believed = false);
@@ -135,8 +132,6 @@ impl Starts {
             clock: Some(clock),
             metrics,
             unclean_starts,
-            byzantine_max,
-            version,
             store: Some(store),
             ..State::default()
         };
@@ -201,11 +196,6 @@ impl Starts {
         self.state().table.peers().get(&member).is_some_and(Peer::is_under_repair)
     }
 
-    /// Whether the members may tell each other about starts and log positions.
-    pub fn are_announced(&self) -> bool {
-        self.state().are_announced()
-    }
-
     /// Notes that `member` holds committed entries durably up to `position`.
     pub fn acknowledged(&self, member: NodeId, position: Position) {
         if let Some(peer) = self.state().table.peers_mut().get_mut(&member) {
@@ -230,11 +220,6 @@ impl Starts {
         self.act_on(finding);
     }
 
-    /// Whether the dialing `process` must have announced its start.
-    pub(crate) fn is_expected_of(&self, process: u64) -> bool {
-        self.state().is_expected_of(process)
-    }
-
     /// Whether frames from this process of `member` are taken.
     pub(crate) fn admits(&self, member: NodeId, process: u64) -> bool {
         self.state().admits(member, process)
@@ -244,7 +229,7 @@ impl Starts {
     pub(crate) fn is_displaced(&self, member: NodeId, process: u64) -> bool {
         planted!(CloneReplacesMember => return false);
         let state = self.state();
-        state.is_old || (state.is_expected_of(process) && state.rival_of(member, process).is_some())
+        state.is_old || state.rival_of(member, process).is_some()
     }
 
     /// The other members that are connected, with the URLs that they have announced.
@@ -448,17 +433,9 @@ impl State {
         self.table.peers().get(&member)?.followed()
     }
 
-    fn are_announced(&self) -> bool {
-        self.byzantine_max.is_some() || self.version.has(Feature::MemberStarts)
-    }
-
-    fn is_expected_of(&self, process: u64) -> bool {
-        process >> 32 == ANNOUNCES && self.are_announced()
-    }
-
     fn admits(&self, member: NodeId, process: u64) -> bool {
         let followed = self.followed(member);
-        !self.is_old && (!self.is_expected_of(process) || followed.is_none_or(|it| it.process == process))
+        !self.is_old && followed.is_none_or(|it| it.process == process)
     }
 
     /// When an admitted process of `member` other than `process` has last connected, if it still is.

@@ -1,7 +1,8 @@
 //! The version that a member is bound to, and how peers learn it.
 //!
-//! The version travels in the high four bits of the protocol byte, in greetings and in the identity file. A member is bound to a version
-//! only after every member has said that it supports it. Older programs read a raised byte as an unknown protocol, and refuse it.
+//! The version travels in the high four bits of the protocol byte, in greetings and in the identity file. A member binds itself to
+//! [`Version::OLDEST_SERVED`] when it starts, and to a later version only after every member has said that it supports it. Older programs
+//! read a raised byte as an unknown protocol, and refuse it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -34,15 +35,16 @@ type Persist = Box<dyn Fn(Version) -> io::Result<()> + Send>;
 pub struct MemberVersion {
     bound: AtomicU8,
     persist: Mutex<Option<Persist>>,
-    is_bootstrapped: AtomicBool,
+    is_founder: AtomicBool,
+    withholds_old_groups: AtomicBool,
     replicas: Mutex<BTreeMap<u64, Version>>,
 }
 
-/// What a member of version 2 or later tells a peer about its versions, in a second frame after the list of members.
+/// What a member tells a peer about its versions, in a second frame after the list of members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VersionReport {
-    /// Whether the running process created this member, as an initial member of its cluster.
-    pub is_bootstrapped: bool,
+    /// Whether it is an initial member, and this release created its data directory. Release 0.8.0 says so only in that first process.
+    pub is_founder: bool,
     /// Its running replicas.
     pub replicas: Vec<ReplicaVersion>,
 }
@@ -57,7 +59,7 @@ pub struct ReplicaVersion {
 }
 
 types::wire_fields! {
-    VersionReport { is_bootstrapped, replicas }
+    VersionReport { is_founder, replicas }
     ReplicaVersion { cluster, version }
 }
 
@@ -88,14 +90,25 @@ impl MemberVersion {
         if version > self.get() {
             persist.as_ref().map_or(Ok(()), |persist| persist(version))?;
             self.bound.store(version.0, Ordering::Release);
-            tracing::info!(%version, "the cluster version was raised: older programs can no longer run this member");
+            tracing::info!(%version, "this member is bound to a cluster version: programs that lack it can no longer run it");
         }
         Ok(())
     }
 
-    /// Records that this process created the member, as an initial member of its cluster.
-    pub fn set_bootstrapped(&self) {
-        self.is_bootstrapped.store(true, Ordering::Relaxed);
+    /// Sets [`VersionReport::is_founder`].
+    pub fn set_founder(&self) {
+        self.is_founder.store(true, Ordering::Relaxed);
+    }
+
+    /// From now on no replica of this member serves clients below [`Version::OLDEST_SERVED`]. The caller must raise their groups.
+    pub fn withhold_old_groups(&self) {
+        self.withholds_old_groups.store(true, Ordering::Release);
+    }
+
+    /// Whether a replica whose group is at `version` must not serve clients yet.
+    #[inline]
+    pub fn withholds(&self, version: Version) -> bool {
+        version < Version::OLDEST_SERVED && self.withholds_old_groups.load(Ordering::Acquire)
     }
 
     /// Records the version in the last checkpoint of this member's replica of the group `cluster`; `None` once the replica has stopped.
@@ -110,7 +123,7 @@ impl MemberVersion {
     pub fn report(&self) -> VersionReport {
         let replicas = lock(&self.replicas);
         VersionReport {
-            is_bootstrapped: self.is_bootstrapped.load(Ordering::Relaxed),
+            is_founder: self.is_founder.load(Ordering::Relaxed),
             replicas: replicas
                 .iter()
                 .map(|(&cluster, &version)| ReplicaVersion { cluster, version })
@@ -150,6 +163,5 @@ mod tests {
         version.open(Version::BASE, |_| Err(io::ErrorKind::StorageFull.into()));
         assert!(version.raise(Version::SUPPORTED).is_err());
         assert_eq!(version.get(), Version::BASE);
-        assert!(!version.has(Feature::PeerRpc));
     }
 }

@@ -7,15 +7,14 @@
 //!
 //! Dialling a wrong address is harmless, because a connection names the member that it wants. A stored URL is replaced only if the member
 //! does not answer there, and only by one at which another member has reached it. So a URL of a proxy stays, and a flag that was left at its
-//! default changes nothing.
-
-mod legacy;
+//! default changes nothing. A sole member has no peer to do this, and stores its own URLs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use consensus::Change;
 use member_starts::Announcement;
-use node::{Feature, MemberContext, MemberInfo};
+use node::{MemberContext, MemberInfo};
 use types::{NodeId, Wire};
 
 use crate::cluster::Keyspaces;
@@ -26,21 +25,55 @@ type Candidates = BTreeMap<NodeId, Vec<Vec<String>>>;
 /// Runs until it is dropped.
 pub(crate) async fn run(keyspaces: Keyspaces) {
     let default = keyspaces.default_store();
-    let mut candidates = candidates(&keyspaces.0.config, default.id(), &default.members());
-    for (member, lists) in &candidates {
-        default.transport().suggest(*member, lists.concat());
+    for (member, lists) in candidates(&keyspaces.0.config, default.id(), &default.members()) {
+        default.transport().suggest(member, lists.concat());
     }
+    tokio::join!(follow_peers(&keyspaces), store_own_urls(&keyspaces));
+}
+
+async fn follow_peers(keyspaces: &Keyspaces) {
     let mut introduced = BTreeSet::new();
     let mut checked = BTreeMap::new();
     loop {
         tokio::time::sleep(keyspaces.scaled(keyspaces.0.config.election_timeout)).await;
-        if keyspaces.has(Feature::MemberStarts) {
-            store_announced_urls(&keyspaces, &mut checked).await;
-        } else if !candidates.is_empty() && default.is_serving() && default.trusts_peers() {
-            legacy::update_stored_urls(&keyspaces, &mut candidates).await;
+        // Under PBFT the members never change.
+        if keyspaces.default_store().trusts_peers() {
+            store_announced_urls(keyspaces, &mut checked).await;
         }
-        reconnect_groups(&keyspaces, &mut introduced);
+        reconnect_groups(keyspaces, &mut introduced);
     }
+}
+
+/// Stores the URLs of a sole member that has moved, so that a new member can join it there. It does so once, as soon as the member serves.
+async fn store_own_urls(keyspaces: &Keyspaces) {
+    let default = keyspaces.default_store();
+    if !default.trusts_peers() || !default.wait_ready().await {
+        return;
+    }
+    let own = default.transport().starts().own();
+    loop {
+        let mut started = default.members();
+        started.retain(MemberInfo::is_started);
+        let [stored] = &started[..] else { return };
+        if stored.id != default.id() || stored.peer_urls == own.peer_urls {
+            return;
+        }
+        // A URL of a proxy stays. That this machine answers at a loopback URL says nothing about what other machines reach.
+        let is_routable = !stored.peer_urls.iter().all(|url| is_loopback(url));
+        if is_routable && answers_at(keyspaces, stored.id, own.process, &stored.peer_urls).await {
+            return;
+        }
+        if store_urls(keyspaces, stored, &own.peer_urls).await {
+            return;
+        }
+        tokio::time::sleep(keyspaces.0.config.election_timeout).await;
+    }
+}
+
+fn is_loopback(url: &str) -> bool {
+    let authority = url.split_once("://").map_or(url, |(_, rest)| rest);
+    let host = authority.rsplit_once(':').map_or(authority, |(host, _)| host);
+    host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
 /// Empty unless this member's own address differs from the stored one.
@@ -101,20 +134,24 @@ async fn store_if_moved(keyspaces: &Keyspaces, member: &MemberInfo, start: &Anno
     if !default.transport().is_connected(member.id) {
         return false;
     }
-    let answers_at = |urls: Vec<String>| {
-        let peers = default.transport().clone();
-        let id = member.id;
-        let process = start.process;
-        let found = supervisor::spawn_blocking(move || peers.process_at(id, &urls));
-        async move { matches!(found.await, Ok(Ok(found)) if found == process) }
-    };
-    if answers_at(member.peer_urls.clone()).await {
+    if answers_at(keyspaces, member.id, start.process, &member.peer_urls).await {
         return true;
     }
-    let urls = &start.peer_urls;
-    let change = [Change::Describe { node: member.id, context: MemberContext::at(urls.clone()).to_bytes() }];
-    let is_stored =
-        answers_at(urls.clone()).await && default.reconfigure(&change, keyspaces.timeout()).await.is_ok();
+    answers_at(keyspaces, member.id, start.process, &start.peer_urls).await
+        && store_urls(keyspaces, member, &start.peer_urls).await
+}
+
+/// Whether this `process` of `member` answers at one of `urls`.
+async fn answers_at(keyspaces: &Keyspaces, member: NodeId, process: u64, urls: &[String]) -> bool {
+    let (peers, urls) = (keyspaces.default_store().transport().clone(), urls.to_vec());
+    let found = supervisor::spawn_blocking(move || peers.process_at(member, &urls)).await;
+    matches!(found, Ok(Ok(found)) if found == process)
+}
+
+/// Returns whether group 0 has stored them.
+async fn store_urls(keyspaces: &Keyspaces, member: &MemberInfo, urls: &[String]) -> bool {
+    let change = [Change::Describe { node: member.id, context: MemberContext::at(urls.to_vec()).to_bytes() }];
+    let is_stored = keyspaces.default_store().reconfigure(&change, keyspaces.timeout()).await.is_ok();
     if is_stored {
         tracing::info!(member = member.name, ?urls, "updated the peer URLs of a member that has moved");
     }

@@ -14,7 +14,7 @@ use etcd_machine::Revision;
 use futures_util::future::select_all;
 use futures_util::{FutureExt, StreamExt};
 use keyspace_catalog::{Catalog, Group, GroupId, Keyspace, Replica};
-use node::{NodeError, ReplicaHosts, StartError, Storage, Version};
+use node::{NodeError, ReplicaHosts, StartError, Storage};
 use tokio::sync::oneshot;
 use tokio::task::JoinError;
 use tokio::task::coop::unconstrained;
@@ -219,16 +219,14 @@ impl Host {
         }
     }
 
-    /// Removes the files of retired replicas, and records the cluster version if the identity file was replaced and has lost it.
-    /// Returns the replicas that have data and do not run, ascending.
+    /// Removes the files of retired replicas. Returns the replicas that have data and do not run, ascending.
     async fn update_files(&self, catalog: &Catalog) -> Result<Vec<ReplicaDirectory>, GroupFailure> {
         let (config, catalog, member) = (self.keyspaces.0.config.clone(), catalog.clone(), self.member());
         let running: BTreeSet<_> =
             self.replicas.keys().chain(self.loading.replicas().keys()).copied().collect();
         let stored = supervisor::spawn_blocking(move || {
-            let raised = config.port.version.raise(Version::BASE);
             let Some(data_dir) = data_dir(&config) else { return Ok(Vec::new()) };
-            if let Err(error) = raised.and_then(|()| directory::remove_retired(data_dir, &catalog, member)) {
+            if let Err(error) = directory::remove_retired(data_dir, &catalog, member) {
                 tracing::warn!("cannot update the data directory after a change of the catalog: {error}");
             }
             let mut stored = directory::replica_directories(data_dir)?;

@@ -12,7 +12,7 @@
 //! Each keyspace has a [`Model`], and each of its replicas here a [`ReplicaHandle`]. Code that works on all keyspaces uses only these.
 //!
 //! Until an operator asks for a keyspace, a zone or a drain, there is no catalog, and nothing here proposes anything but
-//! a new version (`upgrade`) and the member's start (`starts`).
+//! a new version (`first_raise`, `upgrade`) and the member's start (`starts`).
 //!
 //! **Invariant:** no periodic task proposes to an idle group or makes a linearizable read of it, so that it stays asleep.
 //!
@@ -36,6 +36,7 @@ mod drain;
 mod error;
 mod etcd_model;
 pub mod export;
+mod first_raise;
 pub mod fork;
 mod group;
 mod group_config;

@@ -1,6 +1,8 @@
 //! The bugs that the simulator can plant in this crate.
 
 sim_hooks::bugs! {
+    /// A new cluster takes its data for that of an earlier release, and lacks the newest features
+    NewClusterIsBornOld,
     /// The replacement of a dead member's replica counts as done before the new replica votes
     ReplacementNeverVotes,
     /// A member whose disk is slow keeps leading, and one whose disk hangs is noticed only by writes to `default`

@@ -10,8 +10,8 @@ use crate::cluster::{Keyspaces, Settings};
 use crate::error::GroupFailure;
 use crate::host::Host;
 use crate::{
-    addresses, commit_probe, disk_probe, leadership, measure, memory_only, reconciler, remote, space, starts,
-    status, upgrade,
+    addresses, commit_probe, disk_probe, first_raise, leadership, measure, memory_only, reconciler, remote,
+    space, starts, status,
 };
 
 /// Runs all replicas but that of group 0. Dropping it ends them as a crash would; [`stop`](Runner::stop) ends them in good order.
@@ -31,6 +31,9 @@ pub struct Runner {
 impl Runner {
     /// Follows the catalog in `default`, which was started from `config`. Must be called inside a tokio runtime.
     pub fn start(default: etcd_store::Handle, config: node::Config, settings: Settings) -> Runner {
+        if default.trusts_peers() {
+            config.port.version.withhold_old_groups();
+        }
         let (rpc, rpc_listener) = Rpc::start(node::Handle::clone(&default));
         let keyspaces = Keyspaces::new(default, config, settings, rpc);
         let (stop, stopped) = oneshot::channel();
@@ -48,7 +51,7 @@ impl Runner {
             supervise("freeing disk space", keyspaces.clone(), space::run),
             supervise("memory-only keyspaces", keyspaces.clone(), memory_only::run),
             Box::pin(remote::serve(keyspaces.clone())),
-            supervise("version of a new cluster", keyspaces.clone(), upgrade::raise_new_cluster),
+            supervise("first version", keyspaces.clone(), first_raise::run),
         ] {
             supervisor::spawn_in(&mut background, task);
         }

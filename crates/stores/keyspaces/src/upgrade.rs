@@ -5,9 +5,6 @@
 //! ```
 //!
 //! From the entry in group 0 on, the steps follow by themselves, whichever members crash. Before it, they can be repeated.
-//!
-//! A new cluster does the same unasked. It is new only while every member still runs the process that bootstrapped it, so no older
-//! program has ever been a member.
 
 use std::time::{Duration, Instant};
 
@@ -16,14 +13,11 @@ use keyspace_catalog::{DEFAULT, GroupId};
 use node::{MemberInfo, Version, VersionAnswer};
 use types::NodeId;
 
-use crate::cluster::{Keyspaces, unavailable};
+use crate::cluster::Keyspaces;
 use crate::error::KeyspaceError;
 
 /// Between two looks at a finalization that is under way.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Between two questions to the members of a new cluster while one of them is absent.
-const ABSENT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The versions of a cluster.
 #[derive(Clone, Debug)]
@@ -120,7 +114,7 @@ impl Keyspaces {
             if self.check_not_byzantine().is_err() {
                 let base = Version::BASE;
                 return Err(KeyspaceError::Invalid(format!(
-                    "a cluster that runs pbft stays at version {base}"
+                    "a cluster that runs pbft stays at version {base}: it lacks further keyspaces, tokens, scoped permissions, the archive, mirrors and healing"
                 )));
             }
             self.raise_group_0().await?;
@@ -163,46 +157,11 @@ impl Keyspaces {
             led.map(|group| group.node.raise_version(version, self.0.config.election_timeout)).collect();
         join_all(raises).await;
     }
-
-    /// Raises group 0 if the cluster is new.
-    ///
-    /// # Errors
-    /// It may be new, and has not been raised.
-    pub async fn raise_if_new(&self) -> Result<(), KeyspaceError> {
-        if !self.may_be_new() {
-            return Ok(());
-        }
-        let answers = self.ask_versions(&self.current_members().await?, Version::UNBOUND).await;
-        let is_new =
-            |answer: &VersionAnswer| answer.supported >= Version::SUPPORTED && answer.report.is_bootstrapped;
-        if !answers.iter().flatten().all(is_new) {
-            return Ok(());
-        }
-        answers.into_iter().try_for_each(|answer| answer.map(drop)).map_err(unavailable)?;
-        self.raise_group_0().await
-    }
-
-    fn may_be_new(&self) -> bool {
-        self.0.default.version() < self.supported_version()
-            && self.0.config.port.version.report().is_bootstrapped
-    }
 }
 
-/// Raises a new cluster to this program's version, as soon as all of its members run.
-pub(crate) async fn raise_new_cluster(keyspaces: Keyspaces) {
-    keyspaces.0.default.wait_ready().await;
-    while let Err(error) = keyspaces.raise_if_new().await {
-        tracing::debug!("the new cluster is not at the newest version yet: {error}");
-        tokio::time::sleep(ABSENT_INTERVAL).await;
-    }
-}
-
-/// The lowest version among the replicas of the group `cluster`. An older program reports no replicas, and allows no raise.
+/// The lowest version among the replicas of the group `cluster`.
 fn lowest_version(members: &[MemberVersions], cluster: u64) -> Option<Version> {
-    let of_member =
-        |answer: &VersionAnswer| match answer.report.replicas.iter().find(|it| it.cluster == cluster) {
-            Some(replica) => Some(replica.version),
-            None => (answer.supported <= Version::BASE).then_some(Version::BASE),
-        };
-    members.iter().filter_map(|member| of_member(member.answer.as_ref().ok()?)).min()
+    let answers = members.iter().filter_map(|member| member.answer.as_ref().ok());
+    let replicas = answers.flat_map(|answer| &answer.report.replicas);
+    replicas.filter(|replica| replica.cluster == cluster).map(|replica| replica.version).min()
 }

@@ -20,7 +20,7 @@ impl Keyspaces {
     /// Creates an empty catalog, unless there is one. Call it only when an operator asks for something that needs it.
     ///
     /// # Errors
-    /// The cluster runs PBFT, or a member is older or does not answer; the error names it.
+    /// The cluster runs PBFT, or group 0 is not available.
     pub(crate) async fn ensure_catalog(&self) -> Result<(), KeyspaceError> {
         if self.is_catalog_stored()? {
             return Ok(());
@@ -30,9 +30,10 @@ impl Keyspaces {
         if self.is_catalog_stored()? {
             return Ok(());
         }
-        self.bind_members(Version::BASE).await?;
-        // Now at the latest, so that the keyspaces of a new cluster never run an older version.
-        self.raise_if_new().await?;
+        // The form of the catalog depends on the version.
+        if self.0.default.version() < Version::OLDEST_SERVED {
+            return Err(unavailable("the cluster is starting, and has not raised its version yet"));
+        }
         self.replace_catalog(0, &self.empty_catalog()).await.map(drop) // or another member has just done it
     }
 

@@ -256,6 +256,11 @@ impl Host {
         self.0.default.handle().version().has(feature)
     }
 
+    /// `false` under PBFT, which stays at version 1 and has only the keyspace `default`.
+    pub fn trusts_peers(&self) -> bool {
+        self.0.default.handle().trusts_peers()
+    }
+
     /// This member's id.
     pub fn member_id(&self) -> u64 {
         self.0.default.handle().id().0

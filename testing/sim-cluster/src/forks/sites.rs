@@ -128,6 +128,5 @@ fn launch(site: &mut Site) -> anyhow::Result<bool> {
 fn begun_anew(mut site: Site) -> anyhow::Result<Site> {
     eventually(|| site.admin().run("begin-anew"))?;
     await_members(&mut site)?;
-    eventually(|| site.admin().run("upgrade finalize"))?;
     Ok(site)
 }

@@ -68,7 +68,6 @@ impl Payouts {
     pub fn new(cluster: &Cluster) -> anyhow::Result<Payouts> {
         transaction_service::simulated::set_driver(driver::participant);
         let admin = cluster.althing(0);
-        eventually(|| admin.run("upgrade finalize"))?;
         admin.insist("keyspace create system", "already exists")?;
         let latency = Duration::from_millis(LATENCIES_MS[rand::random_range(..LATENCIES_MS.len())]);
         let add = |name: &'static str| {

@@ -31,10 +31,10 @@ impl<P: Driven> CoreThread<P> {
     /// Call it before the core's timer, at which a leader may step down and forget its followers.
     pub(super) fn share_positions(&mut self) {
         let is_reporter = self.was_leading || P::CAPABILITIES.fault == FaultModel::Byzantine;
-        let starts = self.peers.starts();
-        if !is_reporter || !starts.are_announced() {
+        if !is_reporter {
             return;
         }
+        let starts = self.peers.starts();
         let (group, status) = (self.shared.cluster_id(), self.core.status());
         // Only committed entries count, because a later leader may truncate the others.
         self.core.visit_matched(&mut |replica, matched| {

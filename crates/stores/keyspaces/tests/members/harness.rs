@@ -34,10 +34,20 @@ impl Members {
         Members { adjust, ..Members::plan(count) }.started().await
     }
 
-    /// Members whose data directories an earlier process has made.
+    /// Members whose first one was restarted before the others started.
+    pub async fn after_early_restart(count: usize) -> Members {
+        let members = Members::plan(count);
+        drop(Node::start(&members.config(0)).unwrap());
+        members.started().await
+    }
+
+    /// Members whose data directories look like those of an earlier release.
     pub async fn existing(count: usize) -> Members {
         let members = Members::plan(count);
-        (0..count).for_each(|index| drop(Node::start(&members.config(index)).unwrap()));
+        for index in 0..count {
+            drop(Node::start(&members.config(index)).unwrap());
+            std::fs::remove_file(members.data_dir(index).join("member/founded")).unwrap();
+        }
         members.started().await
     }
 

@@ -1,16 +1,16 @@
 //! Which version a cluster runs.
 
-use keyspaces::{ETCD, Feature, KeyspaceError, Keyspaces, Version};
+use keyspaces::{ETCD, KeyspaceError, Keyspaces, Version};
 
 use crate::harness::{Members, WAIT_MAX, until};
 
 #[sim_test::test(multi_thread)]
 async fn a_new_cluster_and_its_keyspaces_start_at_the_newest_version() {
-    let members = Members::start(3).await;
+    let members = Members::after_early_restart(3).await;
     let keyspaces = members.at(0);
+    assert!((0..3).all(|index| members.at(index).default_store().version() == Version::SUPPORTED));
     until(async || keyspaces.upgrade_status().await.is_ok_and(|status| status.is_finalized())).await;
     assert!(!keyspaces.has_catalog());
-    assert!((0..3).all(|index| members.at(index).has(Feature::PeerRpc)));
 
     keyspaces.create(&keyspaces.default_spec("events", ETCD)).await.unwrap();
     let group = keyspaces.open("events").await.unwrap().groups.remove(0);
@@ -19,7 +19,7 @@ async fn a_new_cluster_and_its_keyspaces_start_at_the_newest_version() {
 }
 
 #[sim_test::test(multi_thread)]
-async fn an_existing_cluster_keeps_its_version_until_it_is_finalized_with_every_member() {
+async fn an_existing_cluster_serves_at_the_last_releases_version_until_it_is_finalized_with_every_member() {
     let mut members = Members::existing(3).await;
     let keyspaces = members.at(0);
     keyspaces.create(&keyspaces.default_spec("events", ETCD)).await.unwrap();
@@ -34,8 +34,8 @@ async fn an_existing_cluster_keeps_its_version_until_it_is_finalized_with_every_
         "{refusal}"
     );
     members.spawn(2);
-    assert_eq!(versions(&keyspaces).await, ([Version::BASE; 3].into(), [Version::BASE; 3].into()));
-    assert!(!keyspaces.has(Feature::PeerRpc));
+    let unfinalized = ([Version::OLDEST_SERVED; 3].into(), [Version::OLDEST_SERVED; 3].into());
+    until(async || versions(&keyspaces).await == unfinalized).await;
 
     for index in [0, 2] {
         until(async || members.at(index).finalize().await.is_ok()).await;
@@ -45,14 +45,14 @@ async fn an_existing_cluster_keeps_its_version_until_it_is_finalized_with_every_
 
     members.stop(2).await;
     members.spawn(2);
-    assert!(members.at(2).has(Feature::PeerRpc), "the binding is durable");
+    assert_eq!(members.at(2).config().port.version.get(), Version::SUPPORTED, "the binding is durable");
     assert_eq!(versions(&keyspaces).await, finalized);
 }
 
 #[sim_test::test(multi_thread)]
 async fn finalizing_creates_no_catalog() {
     let members = Members::existing(1).await;
-    assert_eq!(versions(&members.at(0)).await, (vec![Version::UNBOUND], vec![Version::BASE]));
+    assert_eq!(members.at(0).default_store().version(), Version::OLDEST_SERVED);
     assert_eq!(members.at(0).finalize().await.unwrap().version, Version::SUPPORTED);
     assert!(!members.at(0).has_catalog());
 }

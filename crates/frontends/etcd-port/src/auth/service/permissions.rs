@@ -65,12 +65,6 @@ pub(crate) async fn role_grant_permission(
     // First, so that a malformed range gets etcd's error.
     let command = etcd_machine::Command::Auth(unscoped.clone());
     etcd_machine::validate(&command, context.config.max_txn_ops).map_err(errors::of_kv)?;
-    // A script may send its first grant before a new cluster has raised its version.
-    if let Some(keyspaces) = &context.config.keyspaces
-        && let Err(error) = keyspaces.raise_if_new().await
-    {
-        tracing::debug!("the new cluster is not at the newest version yet: {error}");
-    }
     let granted = match scope_for(context, &call, addressed, &role, &permission).await? {
         Some(scope) => {
             let grant = Grant { scope, permission };
