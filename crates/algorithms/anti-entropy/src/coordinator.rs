@@ -13,7 +13,7 @@ use crate::operation::{Applied, Operation, Plan};
 use crate::part::Part;
 use crate::record::Record;
 use crate::request::{Request, RequestError, RequestId};
-use crate::update::{Update, UpdateError};
+use crate::update::UpdateError;
 
 /// Operations that have replied, and only wait for the remaining replicas. Beyond this many, the oldest stops waiting.
 const LINGERING_MAX: usize = 4096;
@@ -94,11 +94,6 @@ impl Coordinator {
 
     fn check(&self, local: &Local, client: RequestId, request: Request) -> Result<Plan, RequestError> {
         let Request { key, update, scope, r, w } = request;
-        let update = match update {
-            // No key has a deadline yet.
-            Some(Update::SetKeepingDeadline { value }) if !local.has_deltas() => Some(Update::Set { value }),
-            update => update,
-        };
         if key.len() > KEY_BYTES_MAX {
             return Err(RequestError::KeyTooLong(key.len()));
         }
@@ -106,9 +101,6 @@ impl Coordinator {
             let (size, limit) = (update.size(), update.size_max());
             if size > limit {
                 return Err(RequestError::UpdateTooLarge { size, limit });
-            }
-            if !local.has_deltas() && !update.is_legacy() {
-                return Err(RequestError::NeedsUpgrade);
             }
             local.signer.verify(&key, update)?;
         }
@@ -118,7 +110,6 @@ impl Coordinator {
             return Err(RequestError::Busy);
         }
         let selection = match &update {
-            _ if !local.has_deltas() => None,
             Some(update) => update.selection(),
             None => scope.into_selection(),
         };

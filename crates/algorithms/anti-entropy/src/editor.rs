@@ -30,8 +30,6 @@ pub(crate) struct Writer {
     pub passed: WallTime,
     /// The latest that the time can be, if that is known.
     pub latest: Option<WallTime>,
-    /// Without it, the result must be a record that release 0.7.0 can read.
-    pub has_deltas: bool,
     pub bugs: Bugs,
 }
 
@@ -98,15 +96,13 @@ impl Editor {
         if bytes > bytes_before && bytes + self.record.clock.size() + 4 > RECORD_BYTES_MAX {
             return Err(UpdateError::RecordTooLarge);
         }
-        if self.writer.has_deltas {
-            self.record_resets();
-            if was_deleted {
-                self.start_anew();
-            }
-            // So that a replica which has missed the removal can tell from its version vector.
-            if self.has_removed && self.record.clock.counter(self.writer.replica) == counter_before {
-                self.record.clock.advance(self.writer.replica);
-            }
+        self.record_resets();
+        if was_deleted {
+            self.start_anew();
+        }
+        // So that a replica which has missed the removal can tell from its version vector.
+        if self.has_removed && self.record.clock.counter(self.writer.replica) == counter_before {
+            self.record.clock.advance(self.writer.replica);
         }
         self.record.entries.sort_by_key(|entry| entry.dot);
         Ok((self.record, changed as u64))
@@ -227,12 +223,8 @@ impl Editor {
                 self.record.entries.retain(|entry| entry.dot != run.upto);
                 (Sum(run.sum.0.wrapping_add(by.0)), run.since)
             }
-            None if self.writer.has_deltas => (by, self.record.clock.counter(replica).saturating_add(1)),
-            None => (by, 0),
+            None => (by, self.record.clock.counter(replica).saturating_add(1)),
         };
-        if !self.writer.has_deltas && total.narrow().is_none() {
-            return Err(UpdateError::Overflow);
-        }
         self.add(Item::Count { field: field.cloned(), total, since });
         Ok(is_new.into())
     }

@@ -93,21 +93,12 @@ impl Entry {
         matches!(self.item, Item::Lapsed)
     }
 
-    /// Whether release 0.7.0 can read it.
-    pub fn is_legacy(&self) -> bool {
-        match self.item {
-            Item::Value { .. } | Item::Member { .. } => true,
-            Item::Count { total, since: 0, .. } => total.narrow().is_some(),
-            _ => false,
-        }
-    }
-
     /// An upper bound of the length of the wire form.
     pub fn size(&self) -> usize {
         let own = match &self.item {
             Item::Value { bytes, .. } => bytes.len(),
             Item::Member { .. } | Item::Lapsed => 0,
-            Item::Count { .. } if self.is_legacy() => 0,
+            Item::Count { total, since: 0, .. } if total.narrow().is_some() => 0,
             Item::Count { total, .. } => total.size(),
             Item::Reset { total } => 16 + total.sum.size(),
             Item::Deadline { seen, totals, .. } => {

@@ -82,7 +82,8 @@ pub(crate) struct Page {
 }
 
 impl Local {
-    pub fn new(id: NodeId, config: Config, ring: Ring, store: Store, seed: u64, now: Now) -> Local {
+    pub fn new(id: NodeId, config: Config, ring: Ring, mut store: Store, seed: u64, now: Now) -> Local {
+        store.split_above = config.split_bytes;
         Local {
             id,
             signer: Signer::new(&config.secret),
@@ -99,14 +100,6 @@ impl Local {
             bugs: Bugs::default(),
             down_since: BTreeMap::new(),
         }
-    }
-
-    pub fn has_deltas(&self) -> bool {
-        self.store.split_above.is_some()
-    }
-
-    pub fn enable_deltas(&mut self) {
-        self.store.split_above = Some(self.config.split_bytes);
     }
 
     /// Deadlines up to this time have passed.

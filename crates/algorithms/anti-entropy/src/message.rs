@@ -313,15 +313,6 @@ impl Body {
         single.into_iter().chain(rows.iter().map(|row| (&row.key, &row.record)))
     }
 
-    /// Whether it shows that its sender has enabled deltas.
-    pub fn shows_deltas(&self) -> bool {
-        match self {
-            Body::FetchPart { .. } | Body::ApplyPart { .. } | Body::StorePart { .. } => true,
-            Body::Apply { update, .. } if !update.is_legacy() => true,
-            _ => self.records().any(|(_, record)| !record.is_legacy()),
-        }
-    }
-
     /// Whether its keys and records are within the limits.
     pub fn fits(&self) -> bool {
         let beside = match self {

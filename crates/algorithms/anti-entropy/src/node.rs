@@ -100,8 +100,8 @@ impl Node {
         })
     }
 
-    /// Turns on the joining state and the detection of rollbacks. Call it after every [`Node::open`], once all members understand
-    /// their messages. A node with an empty engine then joins, unless `is_complete`: it has been a replica since the keyspace began.
+    /// Turns on the joining state and the detection of rollbacks. Call it after every [`Node::open`].
+    /// A node with an empty engine then joins, unless `is_complete`: it has been a replica since the keyspace began.
     pub fn enable_joining(&mut self, is_complete: bool) -> Result<(), StoreError> {
         if self.rollback.is_none() {
             let local = &mut self.local;
@@ -110,12 +110,6 @@ impl Node {
             self.rollback.insert(RollbackCheck::open(local, opened_at)?).send_heartbeats(local);
         }
         Ok(())
-    }
-
-    /// Turns on deltas, resets that record their totals, and expiry. Call it after every [`Node::open`], once all members understand
-    /// them. A node also turns them on when a message shows that another has.
-    pub fn enable_deltas(&mut self) {
-        self.local.enable_deltas();
     }
 
     /// Tells the time for deadlines. Call it before each batch of inputs. Nothing expires until the first call.
@@ -269,9 +263,6 @@ impl Node {
         let from = Sender { node, exchange: message.exchange };
         if !self.witness.admit(local, from, &message) {
             return Ok(());
-        }
-        if !local.has_deltas() && message.body.shows_deltas() {
-            local.enable_deltas();
         }
         match message.body {
             Body::Fetch { key } => replica::on_fetch(local, from, key, None),

@@ -460,10 +460,7 @@ impl Operation {
         if self.client.is_some() {
             let context = match self.names {
                 Some(_) => Bytes::new(),
-                None if local.has_deltas() => local.signer.sign(&self.key, &Context::of(&self.record)),
-                None => local
-                    .signer
-                    .sign(&self.key, &Context { clock: self.record.clock.clone(), totals: Vec::new() }),
+                None => local.signer.sign(&self.key, &Context::of(&self.record)),
             };
             let mut record = self.record.clone();
             record.expire(local.passed());

@@ -89,11 +89,6 @@ impl Record {
         !self.entries.iter().all(Entry::is_reset)
     }
 
-    /// Whether release 0.7.0 can read it.
-    pub(crate) fn is_legacy(&self) -> bool {
-        !self.clock.has_gaps() && self.name_clocks.is_empty() && self.entries.iter().all(Entry::is_legacy)
-    }
-
     /// A hash of the key and the version. A dot stands for its entry, so values are not hashed.
     pub(crate) fn digest(&self, key: &[u8]) -> u64 {
         self.digest_of(key, self.entries.iter())

@@ -87,7 +87,6 @@ pub(crate) fn on_apply(
             wall: local.now.wall,
             passed: local.passed(),
             latest: local.expiry.latest,
-            has_deltas: local.has_deltas(),
             bugs: local.bugs,
         };
         let (record, changed) =

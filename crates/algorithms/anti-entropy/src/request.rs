@@ -102,9 +102,6 @@ pub enum RequestError {
     /// See [`PENDING_REQUESTS_MAX`](crate::PENDING_REQUESTS_MAX).
     #[error("this member has too many requests in progress; try again later")]
     Busy,
-    /// See [`Node::enable_deltas`](crate::Node::enable_deltas).
-    #[error("expiry, and data of a newer release, need a cluster whose upgrade is finalized")]
-    NeedsUpgrade,
     /// A read has met a deadline that may have passed. See [`ExpiryClock`](crate::ExpiryClock).
     #[error(
         "this member cannot tell whether the key has expired until a majority of the members agree on the time"

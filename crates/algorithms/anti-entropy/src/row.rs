@@ -133,26 +133,26 @@ impl Loaded {
 
     /// The row that holds `record` in place of what was read, and its buckets in place of those that were read.
     ///
-    /// `split_above` is `None` while members of release 0.7.0 must get the same digests. `id` must be new.
+    /// `id` must be new.
     pub fn replaced_by(
         &self,
         key: &[u8],
         mut record: Record,
         own: Option<Dot>,
-        split_above: Option<u64>,
+        split_above: u64,
         id: u64,
     ) -> (Stored, Buckets) {
         let is_whole = self.is_whole();
         let tally = self.unloaded.plus(Tally::of(record.entries.iter().filter(|it| it.name().is_some())));
         let size = (key.len() + record.size()) as u64 + self.unloaded.bytes();
-        let digest = if tally.bytes() > 0 && (split_above.is_some() || !is_whole) {
+        let digest = if tally.bytes() > 0 {
             let own_entries = record.entries.iter().filter(|entry| entry.name().is_none());
             hash_of((record.digest_of(key, own_entries), tally.hash))
         } else {
             record.digest(key)
         };
         let mut buckets = Buckets::new();
-        if is_whole && split_above.is_none_or(|limit| tally.bytes() <= limit) {
+        if is_whole && tally.bytes() <= split_above {
             return (Stored { digest, size, own, record, split: None }, buckets);
         }
         for entry in std::mem::take(&mut record.entries) {

@@ -73,8 +73,8 @@ pub(crate) struct Store {
     pub heavy: HeavyKeys,
     /// The last write of this process that changed a row.
     pub last_row_write: WriteSeq,
-    /// The size above which a set or a hash is split. `None` until deltas are enabled.
-    pub split_above: Option<u64>,
+    /// The size above which a set or a hash is split.
+    pub split_above: u64,
     /// No row is due earlier. A scan that begins here passes over few removed keys.
     first_due: Option<WallTime>,
     /// Where the search for heavy keys goes on; `None` once it has seen all rows.
@@ -106,7 +106,7 @@ impl Store {
             tree,
             heavy: HeavyKeys::default(),
             last_row_write: WriteSeq::NONE,
-            split_above: None,
+            split_above: crate::config::SPLIT_BYTES,
             first_due: Some(WallTime(i64::MIN)),
             survey: Some(Bound::Unbounded),
             hints,

@@ -163,18 +163,6 @@ impl Update {
         Some(Selection { kind, names, is_for_update: true })
     }
 
-    /// Whether release 0.7.0 can read it.
-    pub(crate) fn is_legacy(&self) -> bool {
-        match self {
-            Update::Merge { record } => record.is_legacy(),
-            Update::PutUntil { .. }
-            | Update::SetUntil { .. }
-            | Update::SetKeepingDeadline { .. }
-            | Update::Expire { .. } => false,
-            _ => true,
-        }
-    }
-
     /// The limit of [`Update::size`].
     pub(crate) fn size_max(&self) -> usize {
         if matches!(self, Update::Merge { .. }) { SENT_RECORD_BYTES_MAX } else { VALUE_BYTES_MAX }

@@ -63,8 +63,6 @@ pub struct Members {
     pub is_writing: bool,
     /// Whether a member has not answered, and so may be writing one.
     pub has_silent: bool,
-    /// Whether a member is of a release whose backups name no runs.
-    pub has_legacy: bool,
     /// The id of its history. A later fork has a greater one.
     pub history: u64,
 }
@@ -283,8 +281,7 @@ impl Schedule {
         let oldest_own = all.iter().rposition(|it| it.kinship == Kinship::Own);
         for (place, related) in all.iter_mut().enumerate() {
             let is_concurrent = self.sightings[&related.listed.name].has_appeared || Some(place) < oldest_own;
-            let may_be_a_members = members.has_legacy && related.finished.runs.is_empty();
-            if related.kinship != Kinship::Own && is_concurrent && !may_be_a_members {
+            if related.kinship != Kinship::Own && is_concurrent {
                 related.kinship = Kinship::Rival;
             }
         }
@@ -330,7 +327,7 @@ impl Schedule {
             now.mono.since(sighting.unchanged_since) < WRITER_SILENCE_MAX
                 && (sighting.has_appeared || is_recent)
         };
-        members.is_writing || (members.has_silent || members.has_legacy) && unfinished(listing).any(is_fresh)
+        members.is_writing || (members.has_silent && unfinished(listing).any(is_fresh))
     }
 
     fn check(&self, related: &[Related<'_>], expired: &[String]) {
@@ -526,18 +523,6 @@ mod tests {
         production.is_complete = false;
         site.run(24 * 60, &mut [&mut Cluster::new("a", "d", MINUTE, 1), &mut production]);
         assert_eq!(site.minutes_of("p")[..2], [0, 60]);
-    }
-
-    #[test]
-    fn the_backups_of_an_earlier_release_count_while_it_has_a_member() {
-        for (has_legacy, expected) in [(true, vec![0, 60]), (false, vec![0, 60, 60])] {
-            let (mut site, mut legacy) = (Site::default(), Cluster::new("a", "", HOUR, 9));
-            let mut upgraded = Cluster::new("a", "p", HOUR, 9);
-            legacy.members.has_legacy = true;
-            upgraded.members.has_legacy = has_legacy;
-            site.run(61, &mut [&mut legacy, &mut upgraded]);
-            assert_eq!(site.minutes(), expected);
-        }
     }
 
     #[test]

@@ -418,16 +418,6 @@ mod tests {
         }
     }
 
-    #[test]
-    fn calm_is_a_hidden_alias_of_baseline() {
-        for name in ["sim", "sim shrink --seed 1"] {
-            let parsed = |flag| format!("{:?}", parse(&format!("{name} {flag}")).command);
-            assert_eq!(parsed("--calm"), parsed("--baseline"));
-            assert_ne!(parsed("--calm"), parsed(""));
-            assert!(help(name).contains("--baseline") && !help(name).contains("--calm"));
-        }
-    }
-
     fn parse(line: &str) -> Cli {
         let matches = command().try_get_matches_from(format!("althing {line}").split_whitespace());
         Cli::from_arg_matches(&matches.unwrap()).unwrap()

@@ -179,23 +179,8 @@ async fn start(client: &Client, args: &StartArgs) -> Result<MirrorStatus, Failur
     }
 }
 
-/// A member of release 0.4.0 would drop the delay that a request omits. It refuses the field `clears_login`, and then gets a request that
-/// repeats the mirror's present settings. Its login cannot be read, so the source refuses that start if it needs one.
 async fn send_start(client: &Client, request: &StartMirror) -> Result<MirrorStatus, ApiFailure> {
-    let refusal = match client.api_send(Method::PUT, PATH, request).await {
-        Err(refusal @ ApiFailure::Refused { status: StatusCode::BAD_REQUEST, .. }) => refusal,
-        answer => return answer,
-    };
-    let present: MirrorStatus = client.api_get(PATH).await?;
-    let from = match present.role {
-        _ if !request.from.is_empty() => request.from.clone(),
-        Phase::Mirror => present.peer,
-        _ => return Err(refusal),
-    };
-    let delay_ms = request.delay_ms.or(Some(present.delay_ms));
-    client
-        .api_send(Method::PUT, PATH, &StartMirror { from, delay_ms, clears_login: None, ..request.clone() })
-        .await
+    client.api_send(Method::PUT, PATH, request).await
 }
 
 /// `HOST:PORT` is a URL without TLS, and the members need a directory's whole path.

@@ -9,8 +9,6 @@ use api_types::operations::{
 };
 use clap::Args;
 use client::Client;
-use client::api::ApiFailure;
-use http::StatusCode;
 use report::escape;
 use serde_json::json;
 
@@ -81,12 +79,7 @@ async fn read(client: &Client, args: &OperationsArgs) -> Result<OperationListing
     ];
     let given = pairs.into_iter().filter_map(|(name, value)| Some((name, value?)));
     let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(given).finish();
-    client.with_timeout(TIMEOUT).api_get(&format!("{PATH}?{query}")).await.map_err(|failure| match failure {
-        ApiFailure::Refused { status: StatusCode::NOT_FOUND, .. } => {
-            Failure::new("the member lists no operations: it runs release 0.7.0 or older")
-        }
-        other => other.into(),
-    })
+    Ok(client.with_timeout(TIMEOUT).api_get(&format!("{PATH}?{query}")).await?)
 }
 
 fn whole_seconds(text: &str) -> Result<u64, String> {

@@ -43,7 +43,7 @@ const SOCKET_FILE: &str = "handover.sock";
 /// Linux passes at most 253 descriptors in one message.
 const CONTROL_BYTES: usize = rustix::cmsg_space!(ScmRights(253));
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Follows the line of addresses. A gateway of release 0.4.0 or earlier sends neither this nor a confirmation, and ignores both.
+/// Follows the line of addresses.
 const WILL_CONFIRM: u8 = b'?';
 const CONFIRMED: u8 = b'!';
 /// In place of a digest.
@@ -97,8 +97,7 @@ impl Sockets {
         stream.async_io(Interest::WRITABLE, send_first_byte).await?;
         stream.write_all(&line[1..]).await?;
         let pid = stream.read_u32().await?;
-        // A successor of an earlier release sends nothing more.
-        match stream.read_u64().await.unwrap_or(FROM_THE_CLUSTER) {
+        match stream.read_u64().await? {
             theirs if theirs == FROM_THE_CLUSTER || theirs == routes_digest() => Ok(pid),
             _ => Err(io::Error::other("it cannot reach the cluster, and the snapshot has older routes")),
         }
@@ -146,24 +145,18 @@ impl Predecessor {
     }
 
     /// Tells it to drain, and returns whether this process is its successor. `snapshot_digest` is `None` if the routes are current.
-    pub(super) async fn dismiss(mut self, snapshot_digest: Option<u64>) -> bool {
-        let (mut answer, mut will_confirm) = (Vec::new(), false);
+    pub(super) async fn dismiss(self, snapshot_digest: Option<u64>) -> bool {
+        let mut answer = Vec::new();
         let exchange = async {
             self.0.set_nonblocking(true)?;
-            // It has come together with the addresses, if at all.
-            let mut promise = [0];
-            will_confirm = self.0.read_exact(&mut promise).is_ok() && promise == [WILL_CONFIRM];
-            let mut message = std::process::id().to_be_bytes().to_vec();
-            if will_confirm {
-                message.extend(snapshot_digest.unwrap_or(FROM_THE_CLUSTER).to_be_bytes());
-            }
             let mut stream = tokio::net::UnixStream::from_std(self.0)?;
-            stream.write_all(&message).await?;
+            stream.write_u32(std::process::id()).await?;
+            stream.write_u64(snapshot_digest.unwrap_or(FROM_THE_CLUSTER)).await?;
             stream.read_to_end(&mut answer).await
         };
-        // An earlier release resets the connection if it closes it without having read the id.
-        let is_orderly = exchange.await.is_ok();
-        if will_confirm { answer == [CONFIRMED] } else { is_orderly }
+        // The answer counts even if the connection ends badly after it.
+        exchange.await.ok();
+        answer == [WILL_CONFIRM, CONFIRMED]
     }
 }
 
@@ -188,9 +181,10 @@ pub(super) fn offer(
                 Some(outcome) = handovers.next() => {
                     match outcome {
                         Ok((pid, mut stream)) => {
-                            // A successor of an earlier release has closed its end by now.
-                            stream.write_u8(CONFIRMED).await.ok();
-                            return pid;
+                            match stream.write_u8(CONFIRMED).await {
+                                Ok(()) => return pid,
+                                Err(error) => tracing::warn!(%error, "a new gateway has ended early, so this one goes on"),
+                            }
                         }
                         Err(error) => tracing::warn!(%error, "a new gateway did not take over, so this one goes on"),
                     }

@@ -3,7 +3,6 @@
 //! The runtimes' loops and the audit log are on the requests' path, so this crate is optimised for speed.
 
 mod hung_files;
-mod logger_names;
 pub mod logging;
 pub mod notify;
 mod resources;

@@ -23,8 +23,6 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use crate::logger_names::logger_name;
-
 /// What these say below a warning is about their own files, and no news to anybody here.
 const LIBRARIES: [&str; 2] = ["fjall", "lsm_tree"];
 /// Names in `--log-outputs`. Under systemd, standard error is the journal.
@@ -237,7 +235,7 @@ fn line(event: &Event<'_>, ts: String) -> String {
     let head = [
         ("level", level_name(*metadata.level()).into()),
         ("ts", ts.into()),
-        ("caller", logger_name(metadata.target()).into()),
+        ("caller", metadata.target().into()),
         ("msg", fields.message.into()),
     ];
     let pairs: Vec<String> = head
@@ -329,7 +327,7 @@ mod tests {
         let line: Value = serde_json::from_str(&text).unwrap();
         assert_eq!(line["level"], "info");
         assert_eq!(line["msg"], "ready to serve client requests");
-        assert_eq!(line["caller"], "althing::logging::tests");
+        assert_eq!(line["caller"], "process_kit::logging::tests");
         assert_eq!(line["member-id"], 7);
         assert_eq!(line["trace-id"], caller.trace_id.to_string());
         assert!(text.starts_with("{\"level\":\"info\",\"ts\":\""), "{text}");

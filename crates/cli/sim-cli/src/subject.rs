@@ -39,7 +39,7 @@ pub struct SubjectArgs {
     #[arg(long, value_name = "FILE")]
     schedule: Option<PathBuf>,
     /// Use the fixed cluster, clients and timeouts of `althing sim compare` instead of the seed's
-    #[arg(long, alias = "calm")]
+    #[arg(long)]
     baseline: bool,
     /// Limit the rate of links, and check that large writes cross each link once and that backlogs drain
     #[arg(long, conflicts_with_all = ["nodes", "clients", "scripted", "schedule", "baseline", "buggify"])]

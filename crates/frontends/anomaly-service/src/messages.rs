@@ -13,7 +13,7 @@ use crate::silences::Silence;
 pub struct EventList {
     /// Newest first.
     pub events: Vec<Event>,
-    /// The members that did not answer: down, paused, or of an older release.
+    /// The members that did not answer: down or paused.
     pub unanswered: Vec<String>,
     /// The silences in force.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

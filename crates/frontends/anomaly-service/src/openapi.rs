@@ -42,7 +42,7 @@ pub(crate) fn list_anomalies() -> Operation {
                     "silenced": {"type": "array", "description": "The ids of the events that they cover.", "items": {"type": "string"}},
                     "unanswered": {
                         "type": "array",
-                        "description": "Members that are down, paused or of an older release.",
+                        "description": "Members that are down or paused.",
                         "items": {"type": "string"}
                     }
                 }

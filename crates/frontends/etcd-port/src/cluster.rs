@@ -4,12 +4,11 @@
 //! address, a second learner. What takes the leader's knowledge, the leader judges.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use consensus::{Change, ChangeRefusal, Refusal, Standing};
 use etcd_proto::etcdserverpb as pb;
 use futures_util::future::BoxFuture;
-use keyspaces::{Catalog, Feature, Keyspaces, VOTERS_MAX};
+use keyspaces::{Catalog, Keyspaces, VOTERS_MAX};
 use node::{MemberContext, MemberInfo};
 use tonic::Status;
 use types::{NodeId, Wire};
@@ -19,10 +18,6 @@ use crate::context::ServerContext;
 use crate::convert;
 use crate::errors;
 use crate::limits;
-
-/// How often, and for how long, a member tries to finish adding a standby.
-const ADMIT_INTERVAL: Duration = Duration::from_millis(500);
-const ADMIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) async fn member_list(
     context: &ServerContext,
@@ -68,9 +63,6 @@ pub(crate) async fn member_add(
     };
     if let Some(keyspaces) = standby_of {
         keyspaces.announce_standby(node).await.map_err(errors::of_keyspace)?;
-        if !keyspaces.has(Feature::SelfHealing) {
-            admit_in_background(context, keyspaces.clone(), node);
-        }
     }
     reconfigure(context, &call, change).await?;
     if let Some(keyspaces) = standby_of {
@@ -84,27 +76,6 @@ pub(crate) async fn member_add(
     let member =
         pb::Member { id: node.0, peer_urls, is_learner: request.is_learner, ..pb::Member::default() };
     Ok(pb::MemberAddResponse { header: header(context), member: Some(member), members: members(context) })
-}
-
-/// A standby is added in two steps: as a learner, and then as a full member in the catalog. This takes the second step even if the
-/// client disconnects, or the request times out, before the first one commits. From cluster version 3 on, the catalog does that.
-fn admit_in_background(context: &ServerContext, keyspaces: Keyspaces, node: NodeId) {
-    let (handle, shutdown) = (context.handle.clone(), context.shutdown.clone());
-    let admit = async move {
-        loop {
-            tokio::time::sleep(ADMIT_INTERVAL).await;
-            let is_added = handle.members().iter().any(|member| member.id == node);
-            if is_added && keyspaces.admit(node).await.is_ok() {
-                return;
-            }
-        }
-    };
-    serving::spawn(async move {
-        tokio::select! {
-            _ = tokio::time::timeout(ADMIT_TIMEOUT, admit) => {}
-            () = shutdown.requested() => {}
-        }
-    });
 }
 
 pub(crate) async fn member_remove(

@@ -33,7 +33,7 @@ pub(crate) fn of_request(error: Error) -> ApiError {
         Error::Request(RequestError::Quorum(_) | RequestError::Update(UpdateError::BadContext)) => {
             return ApiError::invalid(error);
         }
-        Error::Request(RequestError::Update(_) | RequestError::NeedsUpgrade) => {
+        Error::Request(RequestError::Update(_)) => {
             return ApiError::conflict(error);
         }
     };

@@ -22,34 +22,26 @@ const SEND_EVERY: Duration = Duration::from_millis(250);
 const OPERATIONS_EVERY: Duration = Duration::from_secs(3);
 const REPORT_END: &str = "\"}";
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a gateway sends only spans after it has met a member of 0.7.0.
-const SPANS_ONLY_FOR: Duration = Duration::from_secs(30);
 
 /// Empties this process's recorder into the cluster. While that is unavailable, the recorder is the bounded queue.
 #[derive(Clone)]
 pub struct Reporter {
     transport: Arc<dyn Transport>,
     name: String,
-    schedule: Arc<Mutex<Schedule>>,
-}
-
-#[derive(Default)]
-struct Schedule {
-    operations_at: Time,
-    spans_only_until: Time,
+    operations_at: Arc<Mutex<Time>>,
 }
 
 impl Reporter {
     /// `name` stands in spans and examples in place of a member's.
     pub fn new(transport: Arc<dyn Transport>, name: String) -> Reporter {
-        Reporter { transport, name, schedule: Arc::default() }
+        Reporter { transport, name, operations_at: Arc::default() }
     }
 
     /// Sends until it is dropped.
     pub async fn run(self) {
         loop {
             tokio::time::sleep(SEND_EVERY).await;
-            let is_due = now() >= lock(&self.schedule).operations_at;
+            let is_due = now() >= *lock(&self.operations_at);
             self.send(if is_due { self.close_interval() } else { Vec::new() }).await;
         }
     }
@@ -60,7 +52,7 @@ impl Reporter {
     }
 
     fn close_interval(&self) -> Vec<Row> {
-        lock(&self.schedule).operations_at = now() + OPERATIONS_EVERY;
+        *lock(&self.operations_at) = now() + OPERATIONS_EVERY;
         requests::close_interval()
     }
 
@@ -74,20 +66,11 @@ impl Reporter {
         for span in traces.iter_mut().flat_map(|part| &mut part.spans) {
             span.member = Some(self.name.clone());
         }
-        let is_spans_only = now() < lock(&self.schedule).spans_only_until;
-        let body = match is_spans_only {
-            true => self.encode_spans(&traces, &records),
-            false => self.encode_report(&traces, &records, operations),
-        };
-        if self.post(body).await {
+        if self.post(self.encode_report(&traces, &records, operations)).await {
             return;
         }
         traces.into_iter().for_each(|part| recorder().adopt(part));
         recorder().adopt_proxied(records, None);
-        // Members of every release take an empty list of spans, so it tells an old member from an absent one.
-        if !is_spans_only && self.post(Bytes::from_static(b"[]")).await {
-            lock(&self.schedule).spans_only_until = now() + SPANS_ONLY_FOR;
-        }
     }
 
     async fn post(&self, body: Bytes) -> bool {
@@ -112,12 +95,5 @@ impl Reporter {
         STANDARD.encode_string(batch, &mut text);
         text.push_str(REPORT_END);
         text.into()
-    }
-
-    #[cold]
-    fn encode_spans(&self, traces: &[TracePart], records: &[FixedRecord]) -> Bytes {
-        let formatted: Vec<_> = records.iter().map(|record| record.part(Some(&self.name))).collect();
-        let parts: Vec<_> = traces.iter().chain(&formatted).collect();
-        serde_json::to_vec(&parts).expect("spans have only text keys").into()
     }
 }

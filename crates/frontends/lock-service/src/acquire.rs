@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_machine::{LeaseId, Need};
 use lock_queue::entry::{self, Hold};
-use service_kit::{Feature, Step, Store, StoreError, cluster_time};
+use service_kit::{Step, Store, StoreError, cluster_time};
 use serving::Interruption;
 use sim_hooks::reached;
 use tokio::sync::oneshot;
@@ -34,7 +34,7 @@ struct Attempt {
     request: Acquire,
     request_id: String,
     lease: LeaseId,
-    origin: Option<Origin>,
+    origin: Origin,
     started: Instant,
     /// What this attempt has written, or may have.
     hold: Option<Hold>,
@@ -50,16 +50,14 @@ pub(crate) async fn acquire(
 ) -> Result<Standing, LockError> {
     validate(&request)?;
     request.min_hold_seconds = request.min_hold_seconds.filter(|seconds| *seconds > 0);
-    if request.min_hold_seconds.is_some() && !context.host.has(Feature::LeastHoldingTime) {
-        let message = "a least holding time needs cluster version 5; run `althing upgrade finalize`";
+    if request.min_hold_seconds.is_some() && !context.table.store.handle().trusts_peers() {
+        let message = "a least holding time is not available under PBFT";
         return Err(LockError::Conflict(message.to_owned()));
     }
     let request_id = request.request_id.clone().unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()));
     let lease = request.lease.map_or_else(|| context.table.lease_for(&request_id), |lease| lease.0);
-    let origin = context.host.has(Feature::LockOwners).then(|| Origin {
-        user: user.map(str::to_owned),
-        at_ms: cluster_time::since_epoch().as_millis() as u64,
-    });
+    let origin =
+        Origin { user: user.map(str::to_owned), at_ms: cluster_time::since_epoch().as_millis() as u64 };
     let (join_store, _withdraws_join) = context.table.store.withdrawable();
     let attempt = Attempt {
         context,
@@ -168,7 +166,7 @@ impl Attempt {
             request: &self.request,
             request_id: &self.request_id,
             lease: self.lease,
-            origin: self.origin.as_ref(),
+            origin: &self.origin,
         };
         let Attempt { join_store, hold, is_retry, .. } = self;
         let mut may_be_stale = true;

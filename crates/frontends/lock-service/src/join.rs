@@ -21,8 +21,7 @@ pub(crate) struct Join<'a> {
     pub request: &'a Acquire,
     pub request_id: &'a str,
     pub lease: LeaseId,
-    /// `None` before cluster version 6.
-    pub origin: Option<&'a Origin>,
+    pub origin: &'a Origin,
 }
 
 /// Who asked for a lock, and when.
@@ -137,10 +136,8 @@ impl Join<'_> {
     fn enter(&self, ttl_seconds: i64, LeasedTxn { leases, txn }: &mut LeasedTxn) -> Hold {
         let Acquire { name, kind, permits, label, lock_delay_seconds, min_hold_seconds, .. } = self.request;
         let mut claim = Claim::new(*kind, *permits, label.clone());
-        if let Some(Origin { user, at_ms }) = self.origin {
-            claim.user.clone_from(user);
-            claim.since_ms = Some(*at_ms);
-        }
+        claim.user.clone_from(&self.origin.user);
+        claim.since_ms = Some(self.origin.at_ms);
         if let Some(delay_seconds) = lock_delay_seconds.filter(|seconds| *seconds > 0) {
             let id = rand::random_range(1..=LeaseId::MAX);
             let keep_end_after = u32::try_from(ttl_seconds).ok();

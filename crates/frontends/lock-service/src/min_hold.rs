@@ -34,10 +34,6 @@ pub(crate) async fn start(table: &Table, holder: &Entry) -> Result<(), LockError
         Ok::<_, LockError>(Step::Leased(LeasedTxn { leases, txn }, ()))
     };
     if unstarted()?.is_some() {
-        // Before cluster version 6, an earlier attempt may have got no further than the lease.
-        if table.lease_ttl(lease)?.is_some() && unstarted()?.is_some() {
-            table.renew(lease).await?;
-        }
         table.store.step(key.clone(), plan).await?;
     }
     // The key may have gone together with the holder's.

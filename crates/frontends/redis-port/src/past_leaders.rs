@@ -74,7 +74,7 @@ impl PastLeaders {
 
 /// Copies what the other members know.
 pub(crate) async fn copy_from_peers(hub: &Hub) {
-    if hub.shards().count() == 1 || !hub.host.rpc().is_enabled() {
+    if hub.shards().count() == 1 {
         return;
     }
     for peer in hub.host.ask_peers(&PAST_LEADERS, &hub.name, COPY_TIMEOUT).await {

@@ -1,15 +1,12 @@
 //! Collects traces from all members, and tells them which to keep.
 
-mod legacy;
-
 use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::time::Duration;
 
-use node::Feature;
 use rpc::{Codec, Method};
 use serde::{Deserialize, Serialize};
-use service_kit::{ApiError, Host};
+use service_kit::Host;
 use sim_hooks::{planted, reached};
 use tokio::time::Instant;
 use trace_spans::{KeepNotice, Loss, Reach, Recorder, Summary, Trace, TraceId, TracePart};
@@ -37,8 +34,8 @@ pub struct TraceList {
     pub traces: Vec<Summary>,
     /// Members that did not answer.
     pub unreachable: Vec<String>,
-    /// How far back the search could see. It is unknown below cluster version 6.
-    pub reach: Option<Reach>,
+    /// How far back the search could see.
+    pub reach: Reach,
 }
 
 /// What one member asks another's [`Recorder`].
@@ -104,7 +101,6 @@ impl Cluster {
         cluster.serve(&HELD);
         cluster.serve(&SERVICES);
         cluster.serve(&OPERATIONS);
-        legacy::serve(&cluster);
         host.spawn(serving::supervise("trace notices", cluster.clone(), Cluster::send_notices));
         cluster
     }
@@ -112,20 +108,12 @@ impl Cluster {
     /// A trace, or else the members that did not answer.
     pub(crate) async fn trace(&self, id: TraceId) -> Result<Trace, Vec<String>> {
         let mut unreachable = Unreachable::new();
-        let answers = match self.host.has(Feature::CombinedTraceSearch) {
-            true => self.ask_by_name(&HELD, id, &mut unreachable).await,
-            false => legacy::held(self, id, &mut unreachable).await,
-        };
+        let answers = self.ask_by_name(&HELD, id, &mut unreachable).await;
         assemble(answers, &unreachable).ok_or_else(|| Vec::from_iter(unreachable))
     }
 
     /// The first few of some traces: all of them, unless that takes too much memory or time. `None` stands for one that no member has.
-    pub(crate) async fn traces(
-        &self,
-        ids: &[TraceId],
-        unreachable: &mut Unreachable,
-    ) -> Result<Vec<Option<Trace>>, ApiError> {
-        self.require_jaeger_queries()?;
+    pub(crate) async fn traces(&self, ids: &[TraceId], unreachable: &mut Unreachable) -> Vec<Option<Trace>> {
         let deadline = Instant::now() + LIST_TIME_MAX;
         let mut traces = Vec::new();
         let mut bytes = 0;
@@ -138,21 +126,19 @@ impl Cluster {
                 answers.iter().flat_map(|(_, held)| &held.part).map(TracePart::size_bytes).sum::<usize>();
             traces.push(assemble(answers, unreachable));
         }
-        Ok(traces)
+        traces
     }
 
-    pub(crate) async fn services(&self, unreachable: &mut Unreachable) -> Result<BTreeSet<String>, ApiError> {
-        self.require_jaeger_queries()?;
-        Ok(self.ask(&SERVICES, (), unreachable).await.into_iter().flatten().collect())
+    pub(crate) async fn services(&self, unreachable: &mut Unreachable) -> BTreeSet<String> {
+        self.ask(&SERVICES, (), unreachable).await.into_iter().flatten().collect()
     }
 
     pub(crate) async fn operations(
         &self,
         service: String,
         unreachable: &mut Unreachable,
-    ) -> Result<BTreeSet<Operation>, ApiError> {
-        self.require_jaeger_queries()?;
-        Ok(self.ask(&OPERATIONS, service, unreachable).await.into_iter().flatten().collect())
+    ) -> BTreeSet<Operation> {
+        self.ask(&OPERATIONS, service, unreachable).await.into_iter().flatten().collect()
     }
 
     /// The newest traces that match a filter, which may have a [`span`](Filter::span), and whether the search came to its end.
@@ -160,26 +146,18 @@ impl Cluster {
         &self,
         filter: &Filter,
         unreachable: &mut Unreachable,
-    ) -> Result<(Vec<TraceId>, bool), ApiError> {
-        self.require_jaeger_queries()?;
+    ) -> (Vec<TraceId>, bool) {
         let search = self.run_search(filter, &|_| true, unreachable).await;
         let is_whole = search.next_page().is_none();
         let (found, _) = search.finish();
-        Ok((found.iter().map(|trace| trace.trace_id).collect(), is_whole))
+        (found.iter().map(|trace| trace.trace_id).collect(), is_whole)
     }
 
     /// The newest visible traces that match.
-    pub(crate) async fn search(
-        &self,
-        filter: Filter,
-        is_visible: IsVisible<'_>,
-    ) -> Result<TraceList, ApiError> {
-        if !self.host.has(Feature::CombinedTraceSearch) {
-            return legacy::search(self, filter, is_visible).await;
-        }
+    pub(crate) async fn search(&self, filter: Filter, is_visible: IsVisible<'_>) -> TraceList {
         let mut unreachable = Unreachable::new();
         let (traces, reach) = self.run_search(&filter, is_visible, &mut unreachable).await.finish();
-        Ok(TraceList { traces, unreachable: Vec::from_iter(unreachable), reach: Some(reach) })
+        TraceList { traces, unreachable: Vec::from_iter(unreachable), reach }
     }
 
     async fn run_search<'a>(
@@ -202,13 +180,6 @@ impl Cluster {
             }
         }
         search
-    }
-
-    fn require_jaeger_queries(&self) -> Result<(), ApiError> {
-        if self.host.has(Feature::JaegerQueries) {
-            return Ok(());
-        }
-        Err(ApiError::conflict("Jaeger's query API needs cluster version 7; run `althing upgrade finalize`"))
     }
 
     async fn send_notices(self) {

@@ -8,9 +8,8 @@ use trace_spans::{PackedPart, REQUEST_ID_KEY, Reason, SpanView, TagSource};
 
 const LIMIT_DEFAULT: usize = 50;
 
-/// Which traces to list. Below cluster version 6 it is also a message to the peers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+/// Which traces to list.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Filter {
     /// At most this many.
     pub(crate) limit: usize,
@@ -26,17 +25,13 @@ pub(crate) struct Filter {
     pub(crate) id_prefix: Option<String>,
     /// Only those with a span whose name contains this, in either case.
     pub(crate) operation: Option<String>,
-    /// Only those with a span, resource or event that has this key and value.
-    pub(crate) attribute: Option<(String, String)>,
-    /// Likewise. The message has no room for them.
-    #[serde(skip)]
-    pub(crate) further_attributes: Vec<(String, String)>,
+    /// Only those that have each of these keys and values, in a span, a resource or an event.
+    pub(crate) attributes: Vec<(String, String)>,
     /// Only those that end at or after this time, in microseconds since 1970.
     pub(crate) from_unix_us: u64,
     /// Only those that start at or before it.
     pub(crate) to_unix_us: u64,
-    /// Only those with such a span. It needs cluster version 7.
-    #[serde(skip)]
+    /// Only those with such a span.
     pub(crate) span: Option<SpanFilter>,
 }
 
@@ -86,8 +81,7 @@ impl Default for Filter {
             request_id: None,
             id_prefix: None,
             operation: None,
-            attribute: None,
-            further_attributes: Vec::new(),
+            attributes: Vec::new(),
             from_unix_us: 0,
             to_unix_us: u64::MAX,
             span: None,
@@ -109,7 +103,7 @@ impl Filter {
             self.span.clone().map(Condition::Span),
         ];
         let request = self.request_id.clone().map(|id| (REQUEST_ID_KEY.to_owned(), id));
-        let attributes = self.attribute.iter().chain(&self.further_attributes).cloned().chain(request);
+        let attributes = self.attributes.iter().cloned().chain(request);
         let attributes = attributes.map(|(key, value)| Condition::Attribute { key, value });
         let conditions = Vec::from_iter(single.into_iter().flatten().chain(attributes));
         if conditions.is_empty() { vec![Condition::Kept] } else { conditions }

@@ -36,14 +36,14 @@ pub(crate) fn list_traces() -> Operation {
                 "properties": {
                     "traces": {"type": "array", "items": {"$ref": "#/components/schemas/TraceSummary"}},
                     "reach": {
-                        "type": ["object", "null"],
+                        "type": "object",
                         "properties": {
                             "recent_unix_us": {"type": "integer"},
                             "sampled_unix_us": {"type": "integer"},
                             "slow_unix_us": {"type": "integer"},
                             "error_unix_us": {"type": "integer"}
                         },
-                        "description": "For each class of traces, the time before which some may be missing. Null below cluster version 6."
+                        "description": "For each class of traces, the time before which some may be missing."
                     },
                     "unreachable": {
                         "type": "array",

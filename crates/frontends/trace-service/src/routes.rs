@@ -101,7 +101,7 @@ impl Traces {
             None => caller.allows(&[Need::In(&Scope::Traces, Verb::Read, b"\0", b"\0")])?,
         };
         let is_visible = |trace: &Summary| sees_all || may_read(&trace.service);
-        Ok(json::ok(&self.cluster.search(filter, &is_visible).await?))
+        Ok(json::ok(&self.cluster.search(filter, &is_visible).await))
     }
 
     async fn show(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
@@ -127,7 +127,7 @@ impl Traces {
         let found = self
             .cluster
             .search(Filter { id_prefix: Some(digits.clone()), limit: 2, ..Filter::default() }, &|_| true)
-            .await?;
+            .await;
         match found.traces.as_slice() {
             [] => Err(not_found(&digits, &found.unreachable)),
             [only] => Ok(only.trace_id),
@@ -208,8 +208,7 @@ fn filter<B>(request: &Request<B>) -> Result<Filter, ApiError> {
             millis.ok_or_else(|| ApiError::invalid("min_duration_ms must be a number, at least 0"))?;
         filter.duration_us_min = (millis * 1000.0) as u64;
     }
-    filter.further_attributes = attributes(request)?;
-    filter.attribute = filter.further_attributes.pop();
+    filter.attributes = attributes(request)?;
     for (name, bound) in [("from_ms", &mut filter.from_unix_us), ("to_ms", &mut filter.to_unix_us)] {
         if let Some(millis) = given(name) {
             let invalid = |_| ApiError::invalid(format_args!("{name} must be a time in Unix milliseconds"));

@@ -258,8 +258,8 @@ pub(crate) mod tests {
         limit: usize,
         pages_max: usize,
     ) -> (Vec<Summary>, Reach) {
-        let further_attributes = tags.iter().map(|tag| ("tag".to_owned(), tag.to_string())).collect();
-        let filter = Filter { limit, further_attributes, ..Filter::default() };
+        let attributes = tags.iter().map(|tag| ("tag".to_owned(), tag.to_string())).collect();
+        let filter = Filter { limit, attributes, ..Filter::default() };
         let mut counts = Vec::new();
         for member in members {
             counts.push(count(member, filter.conditions()).await);

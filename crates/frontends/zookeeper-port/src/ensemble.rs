@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use etcd_store::MemberInfo;
-use keyspaces::{Catalog, Feature, KeyspaceError, Keyspaces};
+use keyspaces::{Catalog, KeyspaceError, Keyspaces};
 use types::{NodeId, Wire};
 
 use crate::service::Service;
@@ -48,10 +48,7 @@ async fn update(keyspaces: &Keyspaces, catalog: &Catalog, service: &Service) -> 
         let numbers = assign(&stored, &members);
         // Clients need not wait for the record, because every member computes the same numbers.
         show(catalog, &members, &numbers, service);
-        if numbers == stored
-            || !keyspaces.has(Feature::ZooKeeperUpkeep)
-            || keyspaces.set_record(RECORD, record.generation, encode(&numbers)).await?
-        {
+        if numbers == stored || keyspaces.set_record(RECORD, record.generation, encode(&numbers)).await? {
             return Ok(());
         }
     }

@@ -26,7 +26,8 @@ pub(crate) const RESULT_TOO_LARGE: Error =
     Error::fixed("OOM the result exceeds the keyspace's quota, or its share of the memory");
 
 fn is_checked(cx: &Context<'_>) -> bool {
-    cx.at.has(Feature::CheckedGrowth) && cx.state.settings.checks_growth()
+    cx.at.has(Feature::GrowthAlwaysChecked)
+        || (cx.at.has(Feature::CheckedGrowth) && cx.state.settings.checks_growth())
 }
 
 /// How large a value may take the place of `key`.
@@ -76,7 +77,7 @@ fn copied_bytes(cx: &Context<'_>, args: &[&[u8]]) -> u64 {
 }
 
 /// The length to which a write pads a string, before the bytes that it sets. 0 for other commands, and for invalid offsets.
-pub fn padded_bytes(spec: &Spec, args: &[&[u8]]) -> usize {
+fn padded_bytes(spec: &Spec, args: &[&[u8]]) -> usize {
     let number = |arg: &[u8]| usize::try_from(parse_i64(arg)?).ok();
     let field_offset = |field: &[&[u8]]| match field[2].strip_prefix(b"#") {
         _ if !is(field[0], "set") && !is(field[0], "incrby") => None,

@@ -71,7 +71,6 @@ pub use commands::table;
 pub use error::{Error, Result, excerpt};
 pub use garbage::Garbage;
 pub use glob::Glob;
-pub use growth::padded_bytes;
 pub use long_script::{HoldStatus, LongScript, SCRIPT_LEASE_MS, ScriptRun, ScriptStep};
 pub use machine::Machine;
 pub use number::parse_i64;

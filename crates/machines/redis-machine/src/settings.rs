@@ -99,7 +99,7 @@ const FIXED_BULK_LEN: (&str, &str, Syntax) = ("proto-max-bulk-len", "16777216", 
 const STORED_7_4: &[(&str, &str, Syntax)] =
     &[("set-max-listpack-entries", "128", COUNT), ("set-max-listpack-value", "64", COUNT)];
 
-/// What `Feature::CheckedGrowth` adds. Redis has no such setting.
+/// What `Feature::CheckedGrowth` adds. Redis has no such setting. With `Feature::GrowthAlwaysChecked` a stored `no` has no effect.
 const CHECK_GROWTH: (&str, &str, Syntax) = ("althing-check-growth", "yes", YES_OR_NO);
 
 /// Older names, and the current ones.
@@ -143,6 +143,9 @@ impl Settings {
 
     pub(crate) fn text_in(&self, version: Version, name: &str) -> &str {
         let Some((name, default, _)) = parameter(version, name) else { return "" };
+        if name == CHECK_GROWTH.0 && version.has(Feature::GrowthAlwaysChecked) {
+            return default;
+        }
         self.changed.get(name).map_or(default, String::as_str)
     }
 
@@ -158,8 +161,19 @@ impl Settings {
     }
 
     /// Whether a command is refused for what it would add, and not only for what the shard holds already.
-    pub fn checks_growth(&self) -> bool {
+    pub(crate) fn checks_growth(&self) -> bool {
         self.changed.get(CHECK_GROWTH.0).is_none_or(|value| value == "yes")
+    }
+
+    /// Why `CONFIG SET` refuses a value that [`set`](Settings::set) still takes, from checkpoints and backups.
+    pub(crate) fn check_offered(version: Version, name: &str, value: &str) -> Result<(), String> {
+        if version.has(Feature::GrowthAlwaysChecked)
+            && name == CHECK_GROWTH.0
+            && value.eq_ignore_ascii_case("no")
+        {
+            return Err("the check cannot be turned off; raise the keyspace's quota instead".to_owned());
+        }
+        Ok(())
     }
 
     /// Whether a setting of Redis changes what a keyspace does. The limits on clients are left out: Redis' defaults for them differ from ours.

@@ -23,8 +23,6 @@ use types::sync::lock;
 use crate::Archive;
 
 const NOTICE: Method<FullNotice, bool> = Method::new("archive.notice-with-clock", Codec::WIRE, Codec::WIRE);
-/// Release 0.4.0 has only this one, and takes ids for times.
-const LEGACY_NOTICE: Method<Notice, bool> = Method::new("archive.notice", Codec::WIRE, Codec::WIRE);
 
 knob! {
     /// While the destination is away, every second cut is dropped whenever there are this many.
@@ -267,13 +265,6 @@ impl Archive {
             archive.hear(notice, None);
             async { Ok(true) }
         });
-        let archive = self.clone();
-        self.cluster.serve(&LEGACY_NOTICE, move |_, notice: Notice| {
-            let wall_ms = notice.cut.as_ref().map_or(0, |cut| cut.time_ms);
-            let stored_id = notice.progress.as_ref().map_or(0, |progress| progress.end_ms);
-            archive.hear(FullNotice { notice, wall_ms, stored_id }, None);
-            async { Ok(true) }
-        });
     }
 
     /// Tells every member of the progress, and of a new cut. It waits for none.
@@ -293,13 +284,7 @@ impl Archive {
             let (cluster, full) = (self.cluster.clone(), full.clone());
             // A member that misses one learns the progress from the next.
             host.spawn(async move {
-                if cluster
-                    .call(member, &NOTICE, &full, timeout)
-                    .await
-                    .is_err_and(|error| error.lacks_method())
-                {
-                    _ = cluster.call(member, &LEGACY_NOTICE, &full.notice, timeout).await;
-                }
+                cluster.call(member, &NOTICE, &full, timeout).await.ok();
             });
         }
         self.hear(full, Some(taken));

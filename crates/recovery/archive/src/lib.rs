@@ -142,7 +142,6 @@ impl Archive {
             retention,
             verify_interval,
             deletion_delay: retention.clamp(DELETION_DELAY_MIN.get(), DELETION_DELAY_MAX),
-            has_ancestry: record::is_available(self.cluster.keyspaces()),
             creates_missing: recreates,
             bugs: Bugs::default(),
         }

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! The record is read after a quorum has confirmed this leader, and is replaced only if it has not changed since. So a greater writer is
-//! always a later leader. Before cluster version 4 there is no record, and the timeline is recognised by the members' disks.
+//! always a later leader. A timeline of release 0.4.0 has no record, and is recognised by the members' disks.
 
 use keyspaces::DURABILITY_OPTION;
 use keyspaces::fork::{Fork, HistoryId, Position};
@@ -64,13 +64,11 @@ impl Archive {
         let record = Record::read(keyspaces)?;
         let Claim { mut home, writer, head } = match &record.ancestry {
             Ancestry::Archiving(home) => self.claim(&mut opening, home.clone()).await?,
-            ancestry => self.claim_first(&mut opening, ancestry, settings).await?,
+            ancestry => self.claim_first(&mut opening, ancestry).await?,
         };
-        if settings.has_ancestry {
-            home.location = self.destination.location().to_owned();
-            home.destination = Some(self.destination_id(&home.timeline, home.destination).await?);
-            record.replace(keyspaces, &Ancestry::Archiving(home.clone())).await?;
-        }
+        home.location = self.destination.location().to_owned();
+        home.destination = Some(self.destination_id(&home.timeline, home.destination).await?);
+        record.replace(keyspaces, &Ancestry::Archiving(home.clone())).await?;
         let timeline = self.timeline(&home.timeline);
         tracing::info!(timeline = timeline.location(), "this member writes the continuous archive");
         if head.is_rebuilt {
@@ -90,12 +88,7 @@ impl Archive {
     }
 
     /// For a cluster without a recorded timeline.
-    async fn claim_first(
-        &self,
-        opening: &mut Opening,
-        ancestry: &Ancestry,
-        settings: Settings,
-    ) -> Result<Claim, Error> {
+    async fn claim_first(&self, opening: &mut Opening, ancestry: &Ancestry) -> Result<Claim, Error> {
         let survey = self.survey().await?;
         for (_, error) in &survey.unreadable {
             tracing::warn!("the continuous archive leaves a timeline alone: {}", with_sources(error));
@@ -104,7 +97,7 @@ impl Archive {
             Some(home) => self.claim(opening, home).await,
             None => {
                 let origin = ancestry.first_origin(&survey.holdings, opening.wall_ms());
-                self.begin(Some(origin).filter(|_| settings.has_ancestry)).await
+                self.begin(origin).await
             }
         }
     }
@@ -131,7 +124,7 @@ impl Archive {
                         "the continuous archive begins a new timeline: {}",
                         reason(origin.cause)
                     );
-                    return self.begin(Some(origin).filter(|_| self.settings().has_ancestry)).await;
+                    return self.begin(origin).await;
                 }
                 Decision::WrongDestination => {
                     let (location, id) =
@@ -160,7 +153,7 @@ impl Archive {
         host.record_twin(system.history()?.id).await
     }
 
-    /// Whether the cluster has the version and the history with which the timeline was opened.
+    /// Whether the cluster has the history with which the timeline was opened.
     pub(crate) fn is_as_opened(&self, opened: &Opened) -> bool {
         let has_same_history = |fork: Option<Fork>| {
             fork == opened.fork
@@ -168,13 +161,16 @@ impl Archive {
                     .relation_of(Position::Log(HistoryId(opened.home.log)))
                     .is_contained()
         };
-        self.settings().has_ancestry == opened.settings.has_ancestry
-            && self.cluster.keyspaces().last_fork().is_ok_and(has_same_history)
+        self.cluster.keyspaces().last_fork().is_ok_and(has_same_history)
     }
 
-    async fn begin(&self, origin: Option<Origin>) -> Result<Claim, Error> {
-        let (home, head) =
-            Home::begin(&self.situation()?, Timeline::new_name(), origin, encryption::random_id() as u32);
+    async fn begin(&self, origin: Origin) -> Result<Claim, Error> {
+        let (home, head) = Home::begin(
+            &self.situation()?,
+            Timeline::new_name(),
+            Some(origin),
+            encryption::random_id() as u32,
+        );
         self.timeline(&home.timeline).create(&head).await?;
         Ok(Claim { home, writer: head.writer.clone(), head })
     }

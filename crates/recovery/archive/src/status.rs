@@ -23,8 +23,6 @@ use crate::Archive;
 const STATUS: Method<bool, String> = Method::new("archive.status", Codec::WIRE, Codec::WIRE);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A new cluster raises its version within this time.
-const VERSION_DELAY: Duration = Duration::from_secs(60);
 /// The proved moment is too old after this many verifications' intervals, and never sooner than the minimum.
 const INTERVALS_UNPROVED: u32 = 3;
 const UNPROVED_MIN: Duration = Duration::from_secs(600);
@@ -143,14 +141,8 @@ impl Collector for Archive {
             return; // a mirror archives nothing
         }
         if !self.cluster.can_cut() {
-            if self.started.elapsed() > VERSION_DELAY {
-                let cause = "--backup-continuous has no effect yet, so only scheduled backups are taken";
-                report.add(Condition::warning(
-                    "archive_unavailable",
-                    cause,
-                    "run `althing upgrade finalize`; PBFT has no archive",
-                ));
-            }
+            let cause = "--backup-continuous has no effect under PBFT, so only scheduled backups are taken";
+            report.add(Condition::warning("archive_unavailable", cause, "leave out --backup-continuous"));
             return;
         }
         let progress = self.board.progress().unwrap_or_default();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use keyspaces::{DEFAULT, Feature};
+use keyspaces::DEFAULT;
 use member::Context;
 use rpc::{CallError, Cause};
 
@@ -16,7 +16,6 @@ pub fn store_last_writes(context: &Context) -> BoxFuture<'_, ()> {
     Box::pin(async move {
         let (keyspaces, default) = (&context.keyspaces, context.keyspaces.default_store());
         let is_archiving = context.config.backup.as_ref().is_some_and(|backups| backups.archive.is_some())
-            && keyspaces.has(Feature::Timelines)
             && default.trusts_peers()
             && !keyspaces.is_read_only();
         if !is_archiving {

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use api_types::backup::manifest::{EXPORT_PATH, Entry, GAP_HEADER, Manifest};
 use api_types::backup::status::SAVED_PATH;
-use api_types::keyspace::{self, KeyspaceInfo, KeyspaceList};
 use bytes::Bytes;
 use client::api::ApiFailure;
 use client::{Cause, Client};
@@ -28,22 +27,21 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A running cluster.
 pub(crate) struct Cluster {
-    /// `None` if the members are of a release without the routes for exports.
-    member: Option<Client>,
+    member: Client,
     manifest: Manifest,
 }
 
 impl Cluster {
-    /// Prefers an endpoint that has a quorum. `None` if the members lack the routes for exports.
+    /// Prefers an endpoint that has a quorum. `None` for etcd, and for a keyspace's own port.
     pub(crate) async fn find(client: &Client) -> Result<Option<Cluster>, Failure> {
         let (mut survivor, mut failure) = (None, None);
         for (_, member) in client.each() {
             let member = member.without_login().with_timeout(LIST_TIMEOUT);
             match member.api_get::<Manifest>(EXPORT_PATH).await {
                 Ok(manifest) if manifest.gaps().is_empty() => {
-                    return Ok(Some(Cluster { member: Some(member), manifest }));
+                    return Ok(Some(Cluster { member, manifest }));
                 }
-                Ok(manifest) => survivor = survivor.or(Some(Cluster { member: Some(member), manifest })),
+                Ok(manifest) => survivor = survivor.or(Some(Cluster { member, manifest })),
                 Err(ApiFailure::Refused { status: StatusCode::NOT_FOUND, .. }) => return Ok(None),
                 Err(refusal @ ApiFailure::Refused { .. }) => return Err(refusal.into()),
                 Err(ApiFailure::Unserved(error)) if error.cause > Cause::Unreachable => {
@@ -55,34 +53,17 @@ impl Cluster {
         survivor.map(Some).ok_or_else(|| failure.unwrap_or_else(|| Failure::new("no endpoint was given")))
     }
 
-    /// The same, of any release that has keyspaces.
+    /// The same, for a caller that needs a cluster.
     pub(crate) async fn open(client: &Client) -> Result<Cluster, Failure> {
-        if let Some(cluster) = Cluster::find(client).await? {
-            return Ok(cluster);
-        }
-        let entry =
-            |KeyspaceInfo { name, model, consensus, replicas, leader_zone, options, groups, .. }| Entry {
-                name,
-                model,
-                consensus,
-                shards: groups.len() as u32,
-                replicas,
-                leader_zone,
-                options,
-                ..Entry::default()
-            };
-        let listed = client.api_get::<KeyspaceList>(keyspace::PATH).await?.keyspaces;
-        let keyspaces = listed.into_iter().filter(|keyspace| keyspace.state == "ready").map(entry).collect();
-        Ok(Cluster {
-            member: None,
-            manifest: Manifest { format: Manifest::COMPLETE, keyspaces, ..Manifest::default() },
+        Cluster::find(client).await?.ok_or_else(|| {
+            Failure::new("this endpoint lists no keyspaces: it is etcd, or a keyspace's own port")
+                .next("--endpoints with the client port of a member")
         })
     }
 
     /// Tells the member that a complete backup is stored, so that `doctor` knows of it.
     pub(crate) async fn report_saved(&self) {
-        let Some(member) = &self.member else { return };
-        let member = member.with_timeout(REPORT_TIMEOUT);
+        let member = self.member.with_timeout(REPORT_TIMEOUT);
         match member.api_send::<serde_json::Value>(Method::POST, SAVED_PATH, &()).await {
             // A member of release 0.8.0 keeps no record.
             Ok(_)
@@ -97,17 +78,11 @@ impl Cluster {
         }
     }
 
-    /// Has the member take a cut, which all exports are then from. A member of an earlier release cannot.
+    /// Has the member take a cut, which all exports are then from.
     pub(crate) async fn at_one_moment(self) -> Result<Cluster, Failure> {
-        let Some(member) = &self.member else { return Ok(self) };
-        match member.with_timeout(EXPORT_TIMEOUT).api_send(Method::POST, EXPORT_PATH, &()).await {
-            Ok(manifest) => Ok(Cluster { manifest, ..self }),
-            Err(ApiFailure::Refused {
-                status: StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED,
-                ..
-            }) => Ok(self),
-            Err(failure) => Err(failure.into()),
-        }
+        let manifest =
+            self.member.with_timeout(EXPORT_TIMEOUT).api_send(Method::POST, EXPORT_PATH, &()).await?;
+        Ok(Cluster { manifest, ..self })
     }
 }
 
@@ -118,11 +93,11 @@ impl Source for Cluster {
     }
 
     async fn export(&self, entry: &Entry) -> Result<Option<Export>, Failure> {
-        let Some(member) = &self.member else { return Ok(None) };
         let query = self.manifest.cut.as_ref().map(|cut| format!("?cut={cut}")).unwrap_or_default();
         let path = format!("{EXPORT_PATH}/{}{query}", entry.name);
         let response =
-            match member.with_timeout(EXPORT_TIMEOUT).api_stream(Method::GET, &path, Bytes::new()).await {
+            match self.member.with_timeout(EXPORT_TIMEOUT).api_stream(Method::GET, &path, Bytes::new()).await
+            {
                 Err(ApiFailure::Refused { status: StatusCode::PRECONDITION_FAILED, .. }) => return Ok(None),
                 response => response?,
             };

@@ -10,14 +10,13 @@ use std::time::Duration;
 use api_types::backup::{Decoder, PATH};
 use destination::FileFormat;
 use forwarding::Target;
-use futures_util::stream::{self, StreamExt, TryStreamExt};
+use futures_util::stream::{self, TryStreamExt};
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use keyspaces::export::Export;
 use keyspaces::{DEFAULT, ETCD, KeyspaceError};
 use member::Context;
-use redis_store::RdbKeyspace;
 use replica_reader::{Basis, Cluster};
 use service_kit::{ApiError, Identity, Importer, Route, json};
 use serving::http::Body;
@@ -53,7 +52,7 @@ impl Routes {
     async fn export(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
         let name = keyspace_of(&request);
         let (model, _) = self.find(&name).await?;
-        let file = self.whole_file(&name, &model, caller.name().is_none() && !self.allows_anonymous).await?;
+        let file = self.whole_file(&name, caller.name().is_none() && !self.allows_anonymous).await?;
         let file = match FileFormat::of(&model) {
             FileFormat::Keyspace => Ok(file),
             FileFormat::Eventual => keyspace_file(&model, eventual_pages(file)),
@@ -66,15 +65,10 @@ impl Routes {
     }
 
     /// This route cannot name gaps, so it gives every acknowledged write or nothing.
-    async fn whole_file(&self, name: &str, model: &str, is_anonymous: bool) -> Result<Export, ApiError> {
+    async fn whole_file(&self, name: &str, is_anonymous: bool) -> Result<Export, ApiError> {
         match self.cluster.export_from(Basis::Latest, name, is_anonymous).await {
             Ok(file) if file.gaps.is_empty() => Ok(file),
             Ok(file) => Err(ApiError::unavailable(file.gaps.join("; "))),
-            // Before cluster version 2, only Redis's own links reach the shards on other members.
-            Err(error) if error.kind() == io::ErrorKind::Unsupported && model == redis_store::MODEL => {
-                let keyspace = RdbKeyspace::open(self.cluster.host(), self.cluster.keyspaces(), name).await?;
-                Ok(Export::of(keyspace.export().await?.into_data_stream().boxed()))
-            }
             Err(error) => Err(export_refusal(error)),
         }
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use keyspaces::{Feature, SYSTEM};
+use keyspaces::SYSTEM;
 use replica_reader::Cluster;
 use rpc::{Codec, Declined, Method};
 use service_kit::ApiError;
@@ -20,8 +20,6 @@ const HAS_PAUSED: Method<(), ()> = Method::new("restore.paused", Codec::EMPTY, C
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Before cluster version 5, a member may lack the method. Nothing is held in doubt then, so the restore goes on after this long.
-const LEGACY_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) fn serve(cluster: &Arc<Cluster>) {
     cluster.serve(&HAS_PAUSED, |cluster, ()| async move {
@@ -32,12 +30,7 @@ pub(crate) fn serve(cluster: &Arc<Cluster>) {
 /// Call it once `system` is hidden in the catalog.
 pub(crate) async fn confirm(cluster: &Cluster) -> Result<(), ApiError> {
     planted!(ServicesAreNotPaused => return Ok(()));
-    let within =
-        |timeout| timing::retry_until(timeout, RETRY_DELAY, || ask_members(cluster), |_: &ApiError| true);
-    match cluster.keyspaces().has(Feature::Forks) {
-        true => within(PAUSE_TIMEOUT).await,
-        false => within(LEGACY_TIMEOUT).await.or(Ok(())),
-    }
+    timing::retry_until(PAUSE_TIMEOUT, RETRY_DELAY, || ask_members(cluster), |_: &ApiError| true).await
 }
 
 async fn ask_members(cluster: &Cluster) -> Result<(), ApiError> {

@@ -6,15 +6,13 @@ use std::time::Duration;
 use api_types::backup::repair::{PATH, RepairReport, RepairRequest, ShardReport};
 use futures_util::future::join_all;
 use http::Request;
-use keyspaces::{DEFAULT, Feature, Group, GroupId, Keyspaces, SYSTEM};
+use keyspaces::{DEFAULT, Group, GroupId, Keyspaces, SYSTEM};
 use replica_reader::{Cluster, Positions};
 use rpc::{Codec, Method};
 use service_kit::{ApiError, Identity, Route, json};
 use serving::http::Body;
 use serving::routes::{Access, Operation, Outcome, Schema, handler, path_parameter};
 use types::NodeId;
-
-use crate::routes::not_upgraded;
 
 /// The arguments of [`Keyspaces::repair`].
 const REPAIR: Method<(u64, bool), Result<LogEnd, String>> =
@@ -68,9 +66,6 @@ async fn repair(cluster: Arc<Cluster>, caller: Identity, request: Request<Body>)
             "keyspace {name:?} has {} shards",
             keyspace.groups.len()
         )));
-    }
-    if !cluster.keyspaces().has(Feature::KeyspaceUpdates) {
-        return Err(not_upgraded("single shards can be repaired after `althing upgrade finalize`"));
     }
     let mut repairs = Vec::new();
     for (shard, group) in keyspace.groups.iter().enumerate() {

@@ -12,7 +12,7 @@ use futures_util::TryStreamExt;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use keyspaces::{Catalog, Feature, KeyspaceError, SYSTEM};
+use keyspaces::{Catalog, KeyspaceError, SYSTEM};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use replica_reader::Cluster;
 use service_kit::{ApiError, Identity, Route, StoreError, json};
@@ -165,16 +165,11 @@ async fn restore_users(cluster: Arc<Cluster>, caller: Identity, request: Request
         (cluster.keyspaces(), json::read_bytes(request.into_body(), USERS_BYTES_MAX).await?);
     let default = keyspaces.default_store();
     default.read_barrier(TIMEOUT).await.map_err(StoreError::from)?;
-    if !default.version().has(Feature::RestoredUsers) {
-        return Err(not_upgraded(
-            "users can be restored as they were stored after `althing upgrade finalize`",
-        ));
+    if !default.trusts_peers() {
+        return Err(unsupported("under PBFT, users cannot be restored as they were stored"));
     }
     let table = default.reader().by(Caller::Server).auth_table(false).map_err(StoreError::from)?;
     let table = table.with_backup(rows).map_err(ApiError::invalid)?;
-    if table.has_acl_rows() && !default.version().has(Feature::AclUsers) {
-        return Err(not_upgraded("users of Redis' ACL can be restored after `althing upgrade finalize`"));
-    }
     let command = Command::Cluster(ClusterChange::CopyAuth(table));
     let applied = default.propose(command.by(Caller::Server), TIMEOUT).await.map_err(StoreError::from)?;
     if applied.result.map_err(StoreError::from)? != (etcd_machine::Response::Cluster { is_changed: true }) {
@@ -199,9 +194,6 @@ async fn replace(cluster: Arc<Cluster>, caller: Identity, request: Request<Body>
     let name = path_parameter(&request, "keyspace").to_owned();
     let body = json::read_bytes(request.into_body(), REPLACEMENT_BYTES_MAX).await?;
     let Replacement { with } = serde_json::from_slice(&body).map_err(ApiError::invalid)?;
-    if !cluster.keyspaces().has(Feature::Timelines) {
-        return Err(not_upgraded("a keyspace can be replaced after `althing upgrade finalize`"));
-    }
     let exchange = |catalog: &Catalog| {
         let model_of = |name: &str| {
             catalog.keyspace(name).filter(|it| it.ring.is_none() && it.name != SYSTEM).map(|it| &it.model)
@@ -232,7 +224,7 @@ pub(crate) fn export_refusal(error: io::Error) -> ApiError {
     match error.kind() {
         io::ErrorKind::NotFound => ApiError::not_found(error),
         io::ErrorKind::PermissionDenied => ApiError::denied(error),
-        io::ErrorKind::Unsupported => not_upgraded(error),
+        io::ErrorKind::Unsupported => unsupported(error),
         _ => ApiError::unavailable(error),
     }
 }
@@ -246,6 +238,6 @@ fn refusal(error: KeyspaceError) -> ApiError {
     }
 }
 
-pub(crate) fn not_upgraded(message: impl std::fmt::Display) -> ApiError {
+fn unsupported(message: impl std::fmt::Display) -> ApiError {
     ApiError::new(StatusCode::PRECONDITION_FAILED, "not_upgraded", message)
 }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use keyspaces::Feature;
 use keyspaces::fork::Fork;
 use sim_hooks::reached;
 
@@ -18,7 +17,7 @@ use crate::source::Source;
 const INTERVAL: Duration = Duration::from_secs(3);
 
 impl Session {
-    /// Never returns. The status shows no failure of it, since a source of release 0.6.0 refuses the call.
+    /// Never returns. The status shows no failure of it, since a source that is away fails the fetch too.
     pub(crate) async fn discover_regularly(&self, source: &Source) {
         loop {
             let discovered = async {
@@ -35,11 +34,8 @@ impl Session {
         }
     }
 
-    /// Stores the source's last fork as this cluster's. Returns the URLs of a running source, from cluster version 6.
+    /// Stores the source's last fork as this cluster's. Returns the URLs of a running source.
     pub(crate) async fn adopt_history(&self, source: &Source) -> Result<Option<Vec<String>>> {
-        if !self.mirror.cluster.host().has(Feature::HistoryIdentity) {
-            return Ok(None);
-        }
         let (fork, urls) = match source {
             Source::Live(live) => {
                 let Description { fork, urls } = live.call(protocol::DESCRIBE, &self.role.timeline).await?;

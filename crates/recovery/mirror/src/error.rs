@@ -98,7 +98,7 @@ pub(crate) enum Error {
 /// Why a request of an operator or of the other cluster is not carried out.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Refusal {
-    #[error("a mirror and its source need `althing upgrade finalize`, and cannot run PBFT")]
+    #[error("a mirror and its source cannot run PBFT")]
     Unsupported,
     #[error("{}", describe_start(.0))]
     Start(StartRefusal),
@@ -141,10 +141,6 @@ pub(crate) enum Refusal {
     RelayNameTaken,
     #[error("only a mirror that follows a running cluster can compare digests")]
     NothingToCompare,
-    #[error(
-        "a source stores its mirrors only after `althing upgrade finalize`; until then it forgets one after a day"
-    )]
-    FollowersNotStored,
     #[error("this cluster has no mirror {0}; `althing mirror status` lists them")]
     UnknownFollower(String),
     #[error("mirror {0} still follows this cluster: stop its members first")]
@@ -270,7 +266,7 @@ impl From<Error> for ApiError {
         use StartRefusal::{MixedAddresses, NoSource, UnsavedCopy, UnsavedWrites};
         let message = error.describe();
         match error {
-            Error::Refused(Refusal::Unsupported | Refusal::FollowersNotStored) => {
+            Error::Refused(Refusal::Unsupported) => {
                 ApiError::new(StatusCode::PRECONDITION_FAILED, "not_upgraded", message)
             }
             Error::Refused(Refusal::Start(UnsavedWrites { .. } | UnsavedCopy)) => {

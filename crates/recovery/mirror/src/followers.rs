@@ -33,8 +33,6 @@ knob! {
 const HOLD_TIME: Duration = Duration::from_secs(600);
 /// A mirror that has called within this time counts as running.
 const ALIVE_TIME: Duration = Duration::from_secs(3);
-/// Before the upgrade is finalized, a silent mirror is listed for this long.
-const UNSTORED_LISTED_TIME: Duration = Duration::from_secs(24 * 3600);
 const TRACK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Tells a member that a mirror has called.
@@ -166,9 +164,6 @@ impl Mirror {
 
     /// Forgets a mirror that is gone for good. `name` is its id as the status shows it.
     pub(crate) async fn forget(&self, name: &str) -> Result<()> {
-        if !self.is_upgraded() {
-            return Err(Refusal::FollowersNotStored.into());
-        }
         let unknown = || Refusal::UnknownFollower(name.to_owned());
         let id = u64::from_str_radix(name, 16).map_err(|_| unknown())?;
         // Its next call would store it again.
@@ -197,7 +192,7 @@ impl Mirror {
     async fn change_followers(&self, change: impl Fn(&Followers) -> Option<Followers>) -> Result<bool> {
         loop {
             let role = self.role();
-            if !self.is_upgraded() || role.phase != Phase::Primary {
+            if role.phase != Phase::Primary {
                 return Ok(false);
             }
             let record = self.keyspaces().record(RECORD)?;
@@ -214,8 +209,7 @@ impl Mirror {
     pub(crate) fn describe_followers(&self, role: &Role) -> Vec<Follower> {
         // While a checkpoint replaces group 0, only the calls are known.
         let mut mirrors = self.followers(role).map(|known| known.mirrors().to_vec()).unwrap_or_default();
-        for id in self.contacts.ids_within(if self.is_upgraded() { ALIVE_TIME } else { UNSTORED_LISTED_TIME })
-        {
+        for id in self.contacts.ids_within(ALIVE_TIME) {
             if mirrors.iter().all(|mirror| mirror.id != id) {
                 mirrors.push(recovery_core::mirror::Follower { id, ..Default::default() });
             }

@@ -113,11 +113,7 @@ impl Mirror {
     }
 
     async fn answer_step(self: Arc<Self>, step: Step) -> Result<StepAnswer, Declined> {
-        match self.step_here(step).await {
-            // A member of release 0.4.0 asks the next host only if this one declines the call.
-            Err(error @ StepError::Failed(_)) if !self.is_upgraded() => Err(error.into()),
-            outcome => Ok(StepAnswer(outcome)),
-        }
+        Ok(StepAnswer(self.step_here(step).await))
     }
 
     /// Has group 0 take the step that belongs to this generation of the role.

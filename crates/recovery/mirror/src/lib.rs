@@ -49,7 +49,7 @@ mod switchover;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyspaces::{Catalog, Feature, Keyspaces};
+use keyspaces::{Catalog, Keyspaces};
 use member::{Context, Setup};
 use replica_reader::Cluster;
 
@@ -101,10 +101,5 @@ impl Mirror {
     /// For one call within the cluster.
     fn timeout(&self) -> Duration {
         keyspaces::request_timeout(self.keyspaces().config().election_timeout)
-    }
-
-    /// Whether every member understands what cluster version 4 adds: stored followers, large items, and the cause of a failed step.
-    fn is_upgraded(&self) -> bool {
-        self.keyspaces().has(Feature::StoredFollowers)
     }
 }

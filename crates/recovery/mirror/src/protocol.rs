@@ -24,7 +24,7 @@ pub(crate) const MEDIA_TYPE: &str = "application/octet-stream";
 
 /// `bool` → [`Hello`].
 pub(crate) const HELLO: &str = "hello";
-/// The mirror's timeline → [`Description`]. Release 0.6.0 refuses it.
+/// The mirror's timeline → [`Description`].
 pub(crate) const DESCRIBE: &str = "describe";
 /// [`Fetch`] → [`Fetched`].
 pub(crate) const FETCH: &str = "fetch";
@@ -47,7 +47,7 @@ pub(crate) const SUPERSEDE: &str = "supersede";
 /// `Inquiry` → `Standing`. It needs no login, since a source has none for its mirror.
 pub(crate) const STANDING: &str = "standing";
 
-/// In a mirror's [`FETCH`]: its members' client URLs, separated by commas. It is a header because release 0.4.0 ignores an unknown one.
+/// In a mirror's [`FETCH`]: its members' client URLs, separated by commas.
 pub(crate) const URLS_HEADER: &str = "althing-mirror-urls";
 /// In a mirror's calls: [`Role::log`], in hexadecimal. Without it, that is 0.
 pub(crate) const HISTORY_HEADER: &str = "althing-mirror-history";

@@ -130,7 +130,7 @@ impl Turn<'_> {
 
     /// Appends `item`. It may flush, so the head must describe the items before it.
     pub(crate) async fn push(&mut self, item: Item) -> Result<()> {
-        if item.body.len() > PIECE_BYTES.get() && self.session.mirror.is_upgraded() {
+        if item.body.len() > PIECE_BYTES.get() {
             reached!("an item of the relay log is stored in pieces");
             return self.session.relay.push_in_pieces(&mut self.appender, item).await;
         }

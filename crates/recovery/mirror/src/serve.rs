@@ -11,7 +11,7 @@ use http::{HeaderMap, Request, Response, header};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use keyspaces::fork::{Fork, HistoryId, Position};
-use keyspaces::{Catalog, Feature, GroupId};
+use keyspaces::{Catalog, GroupId};
 use recovery_core::mirror::is_url;
 use replica_reader::{Cut, Entries, Point, ReadError, Wanted};
 use service_kit::{ApiError, Identity, MIRROR_ROLE, Route, json};
@@ -155,8 +155,7 @@ fn one(message: &impl Wire) -> Messages {
 
 impl Mirror {
     pub(crate) fn check_supported(&self) -> Result<()> {
-        let is_supported = self.cluster.can_cut() && self.cluster.host().has(Feature::Mirrors);
-        if is_supported { Ok(()) } else { Err(Refusal::Unsupported.into()) }
+        if self.cluster.can_cut() { Ok(()) } else { Err(Refusal::Unsupported.into()) }
     }
 
     fn check_source_of(&self, timeline: u64) -> Result<(), Refusal> {

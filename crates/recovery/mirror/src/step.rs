@@ -30,7 +30,7 @@ pub(crate) enum StepError {
     Declined(String),
 }
 
-/// A host's answer. Release 0.4.0 sends a string, which is empty for success, so the variants' prefixes are part of the format.
+/// A host's answer. It is a string, which is empty for success, so the variants' prefixes are part of the format.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct StepAnswer(pub(crate) Result<(), StepError>);
 

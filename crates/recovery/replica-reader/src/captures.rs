@@ -27,9 +27,6 @@ const KEEP: Method<Keep, bool> = Method::new("backup.keep", Codec::WIRE, Codec::
 const COUNT: Method<Subject, Count> = Method::new("backup.count", Codec::WIRE, Codec::WIRE);
 const DECISIONS: Method<Subject, Decisions> =
     Method::new("backup.checked-decisions", Codec::WIRE, Codec::WIRE);
-/// For members of release 0.6.0 and earlier.
-const LEGACY_DECISIONS: Method<Subject, Vec<Bytes>> =
-    Method::new("backup.decisions", Codec::WIRE, Codec::WIRE);
 const EXPORT: StreamMethod<CapturedPart> = StreamMethod::new("backup.export-captured", Codec::WIRE);
 
 pub(crate) const LEASE: Duration = Duration::from_secs(20);
@@ -112,9 +109,6 @@ impl Cluster {
                 }
                 Err(error) => Err(error.decline(subject.group)),
             }
-        });
-        self.serve(&LEGACY_DECISIONS, |cluster, subject: Subject| async move {
-            cluster.local_decisions(&subject).await.map_err(|error| error.decline(subject.group))
         });
         let (served, host) = (self.clone(), &self.replicas.host);
         host.keep_serving(host.rpc().serve_streams(&EXPORT, move |part| {
@@ -224,7 +218,6 @@ impl Cluster {
         match self.call(member, &DECISIONS, &subject, LEASE).await {
             Ok(Decisions { committed, unreadable: None }) => Ok(committed),
             Ok(Decisions { unreadable: Some(cause), .. }) => Err(self.replica_error(member, cause)),
-            Err(error) if error.lacks_method() => self.call(member, &LEGACY_DECISIONS, &subject, LEASE).await,
             Err(error) => Err(error),
         }
     }

@@ -20,7 +20,7 @@ use std::time::Duration;
 use consensus::Membership;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use keyspaces::{Catalog, Feature, GroupId, RunningGroup};
+use keyspaces::{Catalog, GroupId, RunningGroup};
 use node::LogEnd;
 use rpc::{Codec, Method};
 use sim_hooks::{planted, reached};
@@ -158,10 +158,9 @@ impl Cluster {
         }));
     }
 
-    /// Whether the cluster's version and protocol allow cuts.
+    /// Whether the cluster's protocol allows cuts.
     pub fn can_cut(&self) -> bool {
-        self.replicas.keyspaces.has(Feature::Timelines)
-            && self.replicas.keyspaces.default_store().trusts_peers()
+        self.replicas.keyspaces.default_store().trusts_peers()
     }
 
     /// Delays new writes to the shards of `keyspace` that this member leads. One that it begins to lead is held from the next cut on.

@@ -21,16 +21,12 @@ use crate::cut::Cut;
 use crate::error::{CallError, NoAnswer, ReadError, ReplicaError};
 
 const ENTRIES: Method<Wanted, Answer> = Method::new("streams.entries", Codec::WIRE, Codec::WIRE).bulk();
-/// Release 0.4.0 has only this call, which takes no size and gives no cause.
-const LEGACY_ENTRIES: Method<LegacyWanted, Found> =
-    Method::new("archive.entries", Codec::WIRE, Codec::WIRE).bulk();
 const USER: Method<Connection, String> = Method::new("archive.user", Codec::WIRE, Codec::WIRE);
 
 knob! {
     /// The disk thread writes nothing during one read. But each read waits for a sync, so many small ones would be slow.
     const PIECE_BYTES: u64 = 2 << 20, simulated: 512..=16 << 10;
 }
-const LEGACY_ANSWER_BYTES: u64 = 256 << 10;
 knob! {
     /// With the largest entry, this still fits a message.
     const ANSWER_BYTES_MAX: u64 = 16 << 20, simulated: 16 << 10..=256 << 10;
@@ -65,13 +61,6 @@ pub struct Entries {
     pub member: NodeId,
 }
 
-struct LegacyWanted {
-    group: GroupId,
-    after: Slot,
-    fingerprint: Option<u64>,
-    last: Slot,
-}
-
 /// `None` if the log is not the reader's. It has no records if the first is compacted.
 type Found = Option<CommittedEntries>;
 
@@ -87,7 +76,6 @@ struct Connection {
 
 types::wire_fields! {
     Wanted { group, after, fingerprint, last, bytes_max }
-    LegacyWanted { group, after, fingerprint, last }
     Answer { refusal, found }
     Connection { group, client }
 }
@@ -108,10 +96,6 @@ impl Cluster {
                 Ok(found) => Answer { refusal: None, found },
                 Err(error) => Answer { refusal: Some(error.to_string()), found: None },
             })
-        });
-        self.serve(&LEGACY_ENTRIES, |cluster, LegacyWanted { group, after, fingerprint, last }| async move {
-            let wanted = Wanted { group, after, fingerprint, last, bytes_max: LEGACY_ANSWER_BYTES };
-            cluster.local_entries(wanted).await.map_err(|error| error.decline(group))
         });
         self.serve(&USER, |cluster, Connection { group, client }| async move {
             let user = cluster.history_of_group(group).and_then(|history| history.user_of(&client));
@@ -179,11 +163,6 @@ impl Cluster {
         match self.call(host, &ENTRIES, &wanted, timeout).await {
             Ok(Answer { refusal: None, found }) => Ok(found),
             Ok(Answer { refusal: Some(reason), .. }) => Err(self.replica_error(host, reason)),
-            Err(error) if error.lacks_method() => {
-                let Wanted { group, after, fingerprint, last, .. } = wanted;
-                self.call(host, &LEGACY_ENTRIES, &LegacyWanted { group, after, fingerprint, last }, timeout)
-                    .await
-            }
             Err(error) => Err(error),
         }
     }

@@ -82,7 +82,7 @@ pub(crate) enum ReplicaError {
 }
 
 impl CallError {
-    /// Whether the member runs, and lacks the method. Up to release 0.6.0, a member that declines a request answers the same.
+    /// Whether the member runs, and does not serve the method: its service is off, starting or stopping.
     pub fn lacks_method(&self) -> bool {
         matches!(self, CallError::Rpc { cause: rpc::CallError::NotSent(rpc::Cause::Declined), .. })
     }

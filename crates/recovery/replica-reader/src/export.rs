@@ -59,7 +59,7 @@ impl Cluster {
     /// A keyspace's file, with all its shards from one moment.
     ///
     /// # Errors
-    /// There is no such keyspace, or no replica answers. It is `Unsupported` if that takes a call that the cluster's version lacks.
+    /// There is no such keyspace, or no replica answers. It is `Unsupported` if that takes another member under PBFT.
     pub async fn export(self: &Arc<Self>, name: &str, is_anonymous: bool) -> io::Result<Export> {
         let has_shards = self.catalog()?.keyspace(name).is_some_and(|keyspace| keyspace.groups.len() > 1);
         self.export_from(if has_shards { self.basis().await } else { Basis::Latest }, name, is_anonymous)
@@ -120,7 +120,7 @@ impl Cluster {
         if member == self.replicas.me() {
             return self.local_part(part).await;
         }
-        self.check_version()?;
+        self.check_not_byzantine()?;
         let stream = self.replicas.host.rpc().open(member, &EXPORT, part, OPEN_TIMEOUT).await;
         transfer::receive(stream.map_err(io::Error::other)?).await
     }
@@ -140,7 +140,7 @@ impl Cluster {
 
     async fn shard(&self, subject: &str, hosts: Vec<NodeId>, part: &Part) -> io::Result<Export> {
         let Some((position, member)) = self.replicas.best(part.group, hosts).await else {
-            return self.check_version().and(Err(no_replica()));
+            return self.check_not_byzantine().and(Err(no_replica()));
         };
         let name = self.replicas.name_of(member);
         if !position.has_caught_up {
@@ -155,9 +155,9 @@ impl Cluster {
         Ok(export)
     }
 
-    fn check_version(&self) -> io::Result<()> {
-        let refusal = "other members' replicas can be exported after `althing upgrade finalize`";
-        if self.replicas.host.rpc().is_enabled() {
+    fn check_not_byzantine(&self) -> io::Result<()> {
+        let refusal = "other members' replicas cannot be exported under PBFT";
+        if self.replicas.keyspaces.default_store().trusts_peers() {
             Ok(())
         } else {
             Err(io::Error::new(io::ErrorKind::Unsupported, refusal))

@@ -1,6 +1,6 @@
 //! Sends chunks from one member to another: `(length:u32 bytes)* 0:u32`. A stream that ends earlier has failed.
 //!
-//! A sender that fails writes the length [`FAILED`], and one frame with the reason. Release 0.4.0 takes that for a broken stream.
+//! A sender that fails writes the length [`FAILED`], and one frame with the reason.
 
 use std::io;
 use std::time::Duration;

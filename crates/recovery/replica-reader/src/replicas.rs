@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use keyspaces::{Group, GroupId, Keyspaces};
-use rpc::{Cause, Codec, Declined, Method};
+use rpc::{Cause, Codec, Method};
 use service_kit::Host;
 use types::NodeId;
 
@@ -14,8 +14,6 @@ use crate::error::CallError;
 /// The answer is `None` if the member runs no replica of the group.
 const POSITION: Method<GroupId, Option<Position>> =
     Method::new("backup.position-if-any", Codec::WIRE, Codec::WIRE);
-/// Releases up to 0.6.0 have only this call, which a member without a replica declines.
-const LEGACY_POSITION: Method<GroupId, Position> = Method::new("backup.position", Codec::WIRE, Codec::WIRE);
 
 /// A group that can reach a majority gets this many election timeouts to confirm a read.
 const ELECTIONS_AWAITED: u32 = 8;
@@ -58,11 +56,6 @@ impl Replicas {
         replicas.host.keep_serving(replicas.host.rpc().serve(&POSITION, move |group| {
             let replicas = served.clone();
             async move { Ok(replicas.local(group).await) }
-        }));
-        let served = replicas.clone();
-        replicas.host.keep_serving(replicas.host.rpc().serve(&LEGACY_POSITION, move |group| {
-            let replicas = served.clone();
-            async move { replicas.local(group).await.ok_or(Declined::new("it has no running replica")) }
         }));
         replicas
     }
@@ -146,19 +139,11 @@ impl Replicas {
         if member == self.me() {
             return Ok(self.local(group).await);
         }
-        let rpc = self.host.rpc();
-        if !rpc.is_enabled() {
+        // A Byzantine member could claim to be ahead, and so become the source of a backup.
+        if !self.keyspaces.default_store().trusts_peers() {
             return Err(rpc::CallError::NotSent(Cause::Disconnected));
         }
-        let timeout = 2 * self.quorum_timeout();
-        match rpc.call(member, &POSITION, &group, timeout).await {
-            Err(rpc::CallError::NotSent(Cause::Declined)) => {}
-            answer => return answer,
-        }
-        match rpc.call(member, &LEGACY_POSITION, &group, timeout).await {
-            Err(rpc::CallError::NotSent(Cause::Declined)) => Ok(None),
-            answer => answer.map(Some),
-        }
+        self.host.rpc().call(member, &POSITION, &group, 2 * self.quorum_timeout()).await
     }
 
     pub(crate) fn quorum_timeout(&self) -> Duration {

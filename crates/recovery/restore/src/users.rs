@@ -1,11 +1,8 @@
 //! Restores users and roles. Every step may be repeated.
 
-use std::time::Duration;
-
 use api_types::backup::manifest::RESTORE_USERS_PATH;
 use api_types::upgrade::{self, UpgradeStatus};
 use backup_files::format::Auth;
-use backup_files::retry::ATTEMPTS;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
@@ -23,9 +20,6 @@ use state_machine::Version;
 use tonic::Status;
 
 use crate::remote::{Remote, failure, unless_exists};
-
-/// A new cluster raises its version just after its start.
-const VERSION_PAUSE: Duration = Duration::from_millis(300);
 
 /// The users of the cluster that is restored into.
 pub struct Users {
@@ -53,7 +47,7 @@ impl Users {
                 .next("run `althing upgrade finalize`, and restore again"));
                 }
                 output::warning(
-                    "the cluster's upgrade is not finalized, so only such users and grants as etcd has are restored",
+                    "the cluster runs PBFT or is etcd, so only such users and grants as etcd has are restored",
                 );
             }
             for role in &auth.roles {
@@ -102,21 +96,18 @@ impl Users {
         })
     }
 
-    /// `false` if the cluster's version is too old.
+    /// `false` if the cluster cannot store more than etcd does.
     async fn load(&self, stored: &Bytes) -> Result<bool, Failure> {
-        for _ in 0..ATTEMPTS {
-            match self.client.api_post_idempotent(RESTORE_USERS_PATH, stored.clone()).await {
-                Err(ApiFailure::Refused { status: StatusCode::NOT_FOUND, .. }) => break,
-                Err(ApiFailure::Refused { status: StatusCode::PRECONDITION_FAILED, .. }) => {
-                    tokio::time::sleep(VERSION_PAUSE).await
-                }
-                answer => return Ok(answer.map(|_| true)?),
-            }
+        match self.client.api_post_idempotent(RESTORE_USERS_PATH, stored.clone()).await {
+            Err(ApiFailure::Refused {
+                status: StatusCode::NOT_FOUND | StatusCode::PRECONDITION_FAILED,
+                ..
+            }) => Ok(false),
+            answer => Ok(answer.map(|_| true)?),
         }
-        Ok(false)
     }
 
-    /// `false` under PBFT, and for the first release: neither can ever store more than etcd.
+    /// `false` under PBFT, and for etcd: neither can ever store more than etcd.
     async fn can_be_finalized(&self) -> Result<bool, Failure> {
         match self.client.api_get::<UpgradeStatus>(upgrade::PATH).await {
             Err(ApiFailure::Refused { status: StatusCode::NOT_FOUND, .. }) => Ok(false),

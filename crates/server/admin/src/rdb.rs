@@ -133,7 +133,7 @@ async fn contents(backup: &RdbKeyspace<'_>) -> Result<Response<Body>, ApiError> 
         cluster: layout.is_cluster(),
         keys,
         libraries,
-        time_ms: Some(redis_store::unix_ms()),
+        time_ms: redis_store::unix_ms(),
     }))
 }
 

@@ -109,7 +109,6 @@ impl System for Archive {
             retention: Duration::from_secs(rng.between(15, 60)),
             verify_interval: Duration::from_secs(10),
             deletion_delay: Duration::from_secs(10),
-            has_ancestry: true,
             creates_missing: false,
             bugs: bugs(&options),
         };

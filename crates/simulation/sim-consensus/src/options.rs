@@ -50,7 +50,7 @@ impl Options {
             line.push_str(&format!(" --schedule {}", self.schedule_file.as_deref().unwrap_or("FILE")));
         }
         if self.baseline {
-            line.push_str(" --calm");
+            line.push_str(" --baseline");
         }
         if self.narrow {
             line.push_str(" --narrow");

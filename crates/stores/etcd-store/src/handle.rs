@@ -173,7 +173,7 @@ impl Handle {
     }
 
     /// Whether the leader confirms that a key exists. Unlike a read, this waits only for entries that may end the key. `false` proves
-    /// nothing. A leader from before `Feature::OutboxCursors` gives no answer.
+    /// nothing.
     ///
     /// # Errors
     /// [`ReadError`] if no leader answered in time.

@@ -101,7 +101,6 @@ pub(crate) enum Input {
     EnableJoining {
         is_complete: bool,
     },
-    EnableDeltas,
     RingDigest(Sender<u64>),
     /// It is answered once all earlier writes are durable.
     Sync(Sender<()>),
@@ -301,7 +300,6 @@ impl CoreThread {
                 self.watch_ring_members();
             }
             Input::EnableJoining { is_complete } => self.core.enable_joining(is_complete)?,
-            Input::EnableDeltas => self.core.enable_deltas(),
             Input::RingDigest(reply) => {
                 reply.send(self.core.ring().digest()).ok(); // or it has given up
             }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use consensus::Waiting;
 use etcd_machine::AuthStatus;
-use keyspaces::{Catalog, EVENTUAL, FailedReplica, Feature, GroupId, LocalReplica, Restart};
+use keyspaces::{Catalog, EVENTUAL, FailedReplica, GroupId, LocalReplica, Restart};
 use node::MemberInfo;
 use sim_hooks::planted;
 use storage::Engine;
@@ -48,8 +48,6 @@ struct Wanted {
     definitions: Vec<Definition>,
     members: Vec<MemberInfo>,
     users: AuthStatus,
-    has_joining: bool,
-    has_deltas: bool,
 }
 
 impl Wanted {
@@ -151,13 +149,7 @@ impl Supervisor {
         }
         let definitions =
             catalog.keyspaces().iter().filter_map(|it| Definition::of(it, &catalog, default.id())).collect();
-        let wanted = Wanted {
-            definitions,
-            members,
-            users,
-            has_joining: keyspaces.has(Feature::JoiningReplicas),
-            has_deltas: keyspaces.has(Feature::EventualDeltas),
-        };
+        let wanted = Wanted { definitions, members, users };
         let rings: Vec<_> = ring_ids(&catalog).collect();
         if self.followed.as_ref() != Some(&wanted) || self.failed().any(Restart::is_due) {
             self.restarts.retain(|id, _| wanted.has(*id));
@@ -210,17 +202,13 @@ impl Supervisor {
                     }
                 },
             };
-            let has_joining = wanted.has_joining;
+            let has_joining = true;
             planted!(EmptyReplicaCounts => let has_joining = false);
             if has_joining {
                 // Before `follow`, which lets the other members in.
                 let input = Input::EnableJoining { is_complete: self.is_new(definition.id, wanted) };
                 let core = replica.store.0.local.core.clone();
                 ::supervisor::spawn_blocking(move || core.send(input).is_ok()).await.ok(); // or it has stopped
-            }
-            if wanted.has_deltas {
-                let core = replica.store.0.local.core.clone();
-                ::supervisor::spawn_blocking(move || core.send(Input::EnableDeltas).is_ok()).await.ok(); // likewise
             }
             replica.follow(&self.stores.keyspaces, definition, &wanted.members).await;
             self.replicas.insert(definition.id, replica);

@@ -123,10 +123,6 @@ impl Api {
         }
         doomed.iter().try_for_each(|name| may_write(caller, name))?;
         valid.iter().try_for_each(|(route, _)| may_write(caller, &route.name))?;
-        for (route, _) in &valid {
-            let (generation, field) = route.needs;
-            self.local.require(generation, &format!("route {:?}: {field}:", route.name))?;
-        }
         let accounts = self.host.users().accounts();
         let permit = |stored: &_| {
             caller.policy()?.map_or(Ok(()), |policy| hosts::check(&policy, accounts, &valid, stored))
@@ -176,20 +172,14 @@ impl Api {
         trace_spans::quiet();
         let body = json::read_bytes(request.into_body(), SPANS_BYTES_MAX).await?;
         let invalid = |error| ApiError::invalid(format_args!("invalid JSON body: {error}"));
-        let traces = if body.trim_ascii_start().starts_with(b"{") {
-            let report: wire::Report<'_> = serde_json::from_slice(&body).map_err(invalid)?;
-            let batch = STANDARD.decode(&report.records).ok();
-            let records = batch.as_deref().and_then(FixedRecord::read_all);
-            let records =
-                records.ok_or_else(|| ApiError::invalid("records: not a batch of fixed records"))?;
-            let gateway = &String::from_iter(report.gateway.chars().take(GATEWAY_NAME_CHARS_MAX));
-            trace_spans::recorder().adopt_proxied(records, Some(gateway));
-            serving::requests::adopt(gateway, report.operations);
-            report.traces.into_owned()
-        } else {
-            serde_json::from_slice(&body).map_err(invalid)?
-        };
-        traces.into_iter().for_each(|part| trace_spans::recorder().adopt(part));
+        let report: wire::Report<'_> = serde_json::from_slice(&body).map_err(invalid)?;
+        let batch = STANDARD.decode(&report.records).ok();
+        let records = batch.as_deref().and_then(FixedRecord::read_all);
+        let records = records.ok_or_else(|| ApiError::invalid("records: not a batch of fixed records"))?;
+        let gateway = &String::from_iter(report.gateway.chars().take(GATEWAY_NAME_CHARS_MAX));
+        trace_spans::recorder().adopt_proxied(records, Some(gateway));
+        serving::requests::adopt(gateway, report.operations);
+        report.traces.into_owned().into_iter().for_each(|part| trace_spans::recorder().adopt(part));
         Ok(json::ok(&json!({})))
     }
 

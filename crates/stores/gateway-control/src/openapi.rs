@@ -170,18 +170,7 @@ pub(crate) fn gateway_spans() -> Operation {
     Operation::new("gateway", "gatewaySpans", "Hand over the traces and operations of a stand-alone gateway")
         .body(Schema::literal(
             r#"{
-                "description": "A list of traces, or a report that has such a list among its fields.",
-                "type": ["array", "object"],
-                "items": {
-                    "type": "object",
-                    "required": ["trace_id", "reason", "spans", "dropped_spans"],
-                    "properties": {
-                        "trace_id": {"type": "string"},
-                        "reason": {"enum": ["error", "slow", "requested", "random", null]},
-                        "spans": {"type": "array", "items": {"type": "object"}},
-                        "dropped_spans": {"type": "integer"}
-                    }
-                },
+                "type": "object",
                 "required": ["gateway", "traces", "records", "operations"],
                 "properties": {
                     "gateway": {"type": "string"},

@@ -1,6 +1,4 @@
 //! The snapshot file, from which a gateway starts while the store is unavailable. It holds a [`Feed`] with all rows, as JSON.
-//!
-//! An earlier release may start from the file, so `rows` are those that it would get from a member, and the real ones stand beside them.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -10,10 +8,9 @@ use std::sync::Arc;
 
 use encryption::{FileReader, FileWriter, KeyError, Keyring};
 use registry_catalog::Catalog;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use crate::certificates::AcmeRows;
-use crate::store::legacy;
 use crate::store::routes::PREFIX;
 use crate::store::wire::{self, Feed, Row};
 
@@ -40,18 +37,16 @@ pub struct Snapshot {
     pub acme: Arc<AcmeRows>,
 }
 
-#[derive(Serialize, Deserialize)]
+/// Releases up to 0.8.0 stored simplified routes in the feed, and the real ones in three lists. Each list overrides what stands before it.
+#[derive(Deserialize)]
 struct Stored {
     #[serde(flatten)]
     feed: Feed,
-    /// These replace the routes of the same keys.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default)]
     newer_routes: Vec<Row>,
-    /// These replace both, and need cluster version 4.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default)]
     newest_routes: Vec<Row>,
-    /// These replace all others.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default)]
     version_5_routes: Vec<Row>,
 }
 
@@ -63,15 +58,12 @@ impl Snapshot {
             .iter()
             .map(|(name, json)| Row { key: format!("{PREFIX}{name}"), value: Some(json.clone()) });
         let catalog = self.catalog.pairs().map(|pair| Row::new(&pair.key, Some(&pair.value)));
-        let mut feed = Feed {
+        let feed = Feed {
             revision: self.catalog.revision(),
             reset: true,
             rows: routes.chain(catalog).chain(self.acme.rows()).collect(),
         };
-        let version_5_routes = legacy::simplify_routes_of_version_5(&mut feed.rows);
-        let newest_routes = legacy::close_routes_of_version_4(&mut feed.rows);
-        let newer_routes = legacy::close_unknown_routes(&mut feed.rows);
-        file.write(&wire::encode(&Stored { feed, newer_routes, newest_routes, version_5_routes }))
+        file.write(&wire::encode(&feed))
     }
 }
 
@@ -128,5 +120,26 @@ impl SnapshotFile {
 
     fn directory(&self) -> &Path {
         self.path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_real_routes_of_an_old_file_come_after_the_simplified_ones() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = SnapshotFile { path: directory.path().join("snapshot"), keys: None };
+        let rows = |value: &str| json!([{ "key": "a", "value": value }]);
+        let old = json!({
+            "revision": 1, "reset": true, "rows": rows("2"),
+            "version_5_routes": rows("5"), "newer_routes": rows("3"), "newest_routes": rows("4"),
+        });
+        file.write(old.to_string().as_bytes()).unwrap();
+        let loaded = file.load().unwrap().unwrap().rows;
+        assert_eq!(Vec::from_iter(loaded.into_iter().filter_map(|row| row.value)), ["2", "3", "4", "5"]);
     }
 }

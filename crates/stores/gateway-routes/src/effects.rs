@@ -1,7 +1,7 @@
 //! Refuses fields that are unknown, or that would have no effect beside the others.
 
 use crate::reader::Reader;
-use crate::{FIELDS, Generation, InvalidRoute, KeySource, PathMatch, Protocol, Route};
+use crate::{FIELDS, InvalidRoute, KeySource, PathMatch, Protocol, Route};
 
 /// Fields, and the field without which they have no effect.
 const DEPENDENT: [(&str, &str); 20] = [
@@ -35,7 +35,7 @@ const DEPENDENT_ON_EITHER: [(&str, [&str; 2]); 6] = [
     ("precompressed", ["root", "alias"]),
     ("basic_auth_realm", ["basic_auth_file", "basic_auth_users"]),
 ];
-/// The fields from [`Generation::WebServer`] on that a tcp route may have.
+/// The fields of a web server that a tcp route may have.
 const FOR_TCP: [&str; 7] =
     ["gateways", "backends", "tls_ca_file", "tls_skip_verify", "close_after", "eject_on", "panic_threshold"];
 /// What `match: first` cannot have, since only its rules run.
@@ -125,11 +125,10 @@ impl Reader<'_> {
             }
             return Ok(());
         }
-        let later = FIELDS
-            .iter()
-            .filter(|field| field.since >= Generation::WebServer && !FOR_TCP.contains(&field.name));
+        let of_web_server =
+            FIELDS.iter().filter(|field| field.is_of_web_server && !FOR_TCP.contains(&field.name));
         if let Some(field) =
-            HTTP_ONLY.into_iter().chain(later.map(|field| field.name)).find(|field| self.has(field))
+            HTTP_ONLY.into_iter().chain(of_web_server.map(|field| field.name)).find(|field| self.has(field))
         {
             return Err(InvalidRoute::new(field, "does not apply to a tcp route"));
         }

@@ -15,24 +15,8 @@ pub struct Field {
     pub default: Option<&'static str>,
     /// One line for people.
     pub help: &'static str,
-    /// The oldest gateway that knows it.
-    pub since: Generation,
-}
-
-/// The releases that added to the fields. Each but the first has a `Feature` of the cluster version.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Generation {
-    First,
-    /// `Feature::GatewaySites`.
-    Sites,
-    /// `Feature::GatewayWebServer`.
-    WebServer,
-    /// `Feature::GatewayRealIp`.
-    RealIp,
-    /// `Feature::GatewayDraining`.
-    Draining,
-    /// `Feature::GatewayHostPrefixes`.
-    HostPrefixes,
+    /// Whether it is one of a web server's settings. Such a field may read the client's own headers, or hand the request to another route.
+    pub(crate) is_of_web_server: bool,
 }
 
 /// What a [`Field`] takes.
@@ -76,8 +60,8 @@ pub const FIELDS: &[Field] = &[
     web("internal", Switch, None, "Answer only internal redirects and auth_path; clients get 404"),
     web("gateways", List("NAME"), None, "Serve it only on the gateways with these names"),
     web("listeners", List("NAME"), None, "Serve it only on the listeners with these names or ports; 80/ipv4 is one address family"),
-    later("location_name", Text("NAME"), None, "The @NAME by which X-Accel-Redirect finds it, beside the route's name"),
-    later("source", Text("FILE"), None, "The configuration that it was imported from, for `apply --prune`"),
+    web("location_name", Text("NAME"), None, "The @NAME by which X-Accel-Redirect finds it, beside the route's name"),
+    web("source", Text("FILE"), None, "The configuration that it was imported from, for `apply --prune`"),
     web("defaults", Text("NAME"), Some("althing"), "Whose defaults apply to the fields that are not given: althing or nginx"),
     field("service", Text("NAME"), None, "The service whose healthy instances get the requests"),
     web("backends", List("ADDRESS"), None, "Fixed backends instead: HOST:PORT or unix:PATH, with an optional =WEIGHT"),
@@ -89,22 +73,19 @@ pub const FIELDS: &[Field] = &[
     web("types", List("EXTENSION=TYPE"), None, "Media types that differ from the built-in ones"),
     web("default_type", Text("TYPE"), Some("application/octet-stream"), "The media type for other extensions"),
     web("rules", Lines("RULE"), None, "Rules that run first, such as 'rewrite ^/old/(.*) /new/$1 permanent' or 'return 200 ok'"),
-    gated("split", List("SERVICE=WEIGHT"), None, "Divide the requests among services, such as web=90,web-next=10"),
-    gated("split_by", KEY, None, "What keeps a client with one of them: ip, path, header:NAME or cookie:NAME"),
-    gated("redirect", Text("URL"), None, "Answer with a redirect, such as https://www.web.test$request_uri"),
-    gated("redirect_status", Number, Some("308"), "The status of that redirect: 301, 302, 303, 307 or 308"),
-    gated("acme", Switch, None, "Obtain and renew a certificate for each host by ACME"),
-    gated("https_only", Switch, None, "Redirect plain HTTP requests to HTTPS"),
-    gated("https_port", Number, Some("443"), "The port in that redirect"),
-    gated("rewrite", Text("PREFIX"), None, "Replace the matched path prefix with this one; / strips it"),
-    gated("request_headers", Lines("NAME: VALUE"), None, "Headers to set for the backend; an empty value removes one"),
-    gated("response_headers", Lines("NAME: VALUE"), None, "Headers to set for the client; an empty value removes one"),
+    field("split", List("SERVICE=WEIGHT"), None, "Divide the requests among services, such as web=90,web-next=10"),
+    field("split_by", KEY, None, "What keeps a client with one of them: ip, path, header:NAME or cookie:NAME"),
+    field("redirect", Text("URL"), None, "Answer with a redirect, such as https://www.web.test$request_uri"),
+    field("redirect_status", Number, Some("308"), "The status of that redirect: 301, 302, 303, 307 or 308"),
+    field("acme", Switch, None, "Obtain and renew a certificate for each host by ACME"),
+    field("https_only", Switch, None, "Redirect plain HTTP requests to HTTPS"),
+    field("https_port", Number, Some("443"), "The port in that redirect"),
+    field("rewrite", Text("PREFIX"), None, "Replace the matched path prefix with this one; / strips it"),
+    field("request_headers", Lines("NAME: VALUE"), None, "Headers to set for the backend; an empty value removes one"),
+    field("response_headers", Lines("NAME: VALUE"), None, "Headers to set for the client; an empty value removes one"),
     web("add_headers", Lines("NAME: VALUE"), None, "Headers to add to successful responses and redirects"),
     web("add_headers_always", Lines("NAME: VALUE"), None, "Headers to add to every response"),
-    Field {
-        since: Generation::HostPrefixes,
-        ..field("add_headers_by_status", Lines("STATUSES NAME: VALUE"), None, "Headers to add to the responses with these statuses, such as 200,300-399")
-    },
+    web("add_headers_by_status", Lines("STATUSES NAME: VALUE"), None, "Headers to add to the responses with these statuses, such as 200,300-399"),
     web("expires", Text("TIME"), None, "Set Expires and Cache-Control on successful responses: a duration, max, epoch or no-cache"),
     web("charset", Text("NAME"), None, "Add this charset to text types that name none"),
     web("location_rewrites", Lines("FROM TO"), None, "Replace a prefix, or a ~REGEX, in a backend's Location and Refresh headers"),
@@ -119,21 +100,21 @@ pub const FIELDS: &[Field] = &[
     web("buffer_requests", Switch, None, "Read a whole request body before a backend is chosen, except of gRPC calls"),
     web("buffer_responses", Switch, None, "Read a response as fast as the backend sends it, except of streams"),
     web("upgrades", Text("KIND"), Some("all"), "Protocol upgrades to pass on: all, websocket or none"),
-    later("real_ip_from", List("RANGE"), None, "Take the client's address from a header if the peer has one of these addresses"),
-    later("real_ip_header", Text("NAME"), Some("X-Real-IP"), "That header, whose last address counts"),
-    later("real_ip_recursive", Switch, None, "Skip the addresses in it that are in real_ip_from too"),
-    gated("allow", List("RANGE"), None, "Serve only clients with these addresses or CIDR ranges"),
-    gated("deny", List("RANGE"), None, "Refuse clients with these addresses or CIDR ranges, even if allowed"),
-    gated("max_body", Text("SIZE"), None, "Largest request body, such as 10MiB; 0: no limit"),
-    gated("compress", Switch, None, "Compress text responses with gzip"),
+    web("real_ip_from", List("RANGE"), None, "Take the client's address from a header if the peer has one of these addresses"),
+    web("real_ip_header", Text("NAME"), Some("X-Real-IP"), "That header, whose last address counts"),
+    web("real_ip_recursive", Switch, None, "Skip the addresses in it that are in real_ip_from too"),
+    field("allow", List("RANGE"), None, "Serve only clients with these addresses or CIDR ranges"),
+    field("deny", List("RANGE"), None, "Refuse clients with these addresses or CIDR ranges, even if allowed"),
+    field("max_body", Text("SIZE"), None, "Largest request body, such as 10MiB; 0: no limit"),
+    field("compress", Switch, None, "Compress text responses with gzip"),
     web("compress_types", List("TYPE"), None, "The media types to compress, or *, if not all text"),
     web("basic_auth_file", Text("FILE"), None, "Require a password from this htpasswd file"),
     web("basic_auth_users", Lines("USER:HASH"), None, "Require a password from these htpasswd lines"),
     web("basic_auth_realm", Text("TEXT"), Some("Restricted"), "What browsers show when they ask for it"),
     web("auth_path", Text("PATH"), None, "Ask the route of this path first, as nginx's auth_request does"),
-    gated("auth_url", Text("URL"), None, "Ask this URL first, and forward a request only if it answers 2xx"),
-    gated("auth_headers", List("NAME"), None, "Headers of that answer to pass to the backend"),
-    gated("proxy_protocol", Text("VERSION"), None, "Send a PROXY protocol header to a tcp route's backends: v1 or v2"),
+    field("auth_url", Text("URL"), None, "Ask this URL first, and forward a request only if it answers 2xx"),
+    field("auth_headers", List("NAME"), None, "Headers of that answer to pass to the backend"),
+    field("proxy_protocol", Text("VERSION"), None, "Send a PROXY protocol header to a tcp route's backends: v1 or v2"),
     field("tag", Text("TAG"), None, "Use only the instances that have this tag"),
     field("protocol", Text("NAME"), Some("http"), "Protocol to the backends: http (HTTP/2 for gRPC calls), http2, grpc or tcp"),
     field("tls", Switch, None, "Connect to the backends over TLS"),
@@ -141,8 +122,8 @@ pub const FIELDS: &[Field] = &[
     web("tls_ca_file", Text("FILE"), None, "CA certificates that verify this route's backends, if not the gateway's"),
     web("tls_skip_verify", Switch, None, "Do not verify the backends' certificates (insecure)"),
     web("affinity_cookie", Text("NAME"), None, "Set this cookie, and keep each client with its backend by it"),
-    newest("drain", List("NAME"), "Fixed backends, or services of a split, that get only the clients whose cookie names them"),
-    newest("panic_threshold", Number, "Ignore health checks while less than this percentage of the instances pass them"),
+    web("drain", List("NAME"), None, "Fixed backends, or services of a split, that get only the clients whose cookie names them"),
+    web("panic_threshold", Number, None, "Ignore health checks while less than this percentage of the instances pass them"),
     field("policy", Text("NAME"), Some("p2c"), "random, round-robin, weighted, least-connections, p2c, ring, maglev or bounded-load"),
     field("hash_by", KEY, Some("ip"), "What ring, maglev and bounded-load hash: ip, path, header:NAME or cookie:NAME"),
     field("slow_start", DURATION, Some("0s"), "Time over which a new or recovered backend's share rises"),
@@ -151,8 +132,8 @@ pub const FIELDS: &[Field] = &[
     field("connect_timeout", DURATION, Some("2s"), "Time for connecting to a backend"),
     field("idle_timeout", DURATION, Some("1h"), "Longest silence in a response body, WebSocket or TCP connection; 0: no limit"),
     web("close_after", DURATION, None, "Close a TCP connection or tunnel this long after its backend turns critical or leaves"),
-    gated("backend_idle_timeout", DURATION, Some("30s"), "Time for which an unused backend connection is kept; 0: never reuse one"),
-    gated("backend_max_age", DURATION, Some("10m"), "Age at which a backend connection gets no further request"),
+    field("backend_idle_timeout", DURATION, Some("30s"), "Time for which an unused backend connection is kept; 0: never reuse one"),
+    field("backend_max_age", DURATION, Some("10m"), "Age at which a backend connection gets no further request"),
     field("retries", Number, Some("2"), "Further attempts, where they are safe and within the budget"),
     web("retry_on", Text("KIND"), Some("errors"), "What is retried: errors (also 502, 503 and 504) or connection (only failed and broken ones)"),
     field("hedge_after", DURATION, Some("0s"), "Send an idempotent request to a second backend after this time; 0: never"),
@@ -161,7 +142,7 @@ pub const FIELDS: &[Field] = &[
     web("eject_on", Text("KIND"), Some("errors"), "What ejection counts: errors, or only unreachable backends"),
     field("breaker_after", Number, Some("10"), "Failed requests in a row that open the circuit breaker; 0: no breaker"),
     field("breaker_for", DURATION, Some("250ms"), "Time between the probes of an open breaker"),
-    gated("breaker_on", Text("KIND"), None, "What the breaker counts: unreachable, or errors (the default only with breaker_after or breaker_for)"),
+    field("breaker_on", Text("KIND"), None, "What the breaker counts: unreachable, or errors (the default only with breaker_after or breaker_for)"),
     field("max_concurrent", Number, Some("16384"), "Most requests in flight on one gateway; one client address gets three quarters"),
     field("rate_limit", Text("N/UNIT"), None, "Most requests per second, minute or hour, such as 100/s"),
     field("rate_burst", Number, None, "Requests admitted at once, if not the N of the rate limit"),
@@ -172,12 +153,9 @@ pub const FIELDS: &[Field] = &[
     field("sticky_by", KEY, Some("ip"), "What identifies that client: ip, path, header:NAME or cookie:NAME"),
     field("idempotency", Text("MODE"), Some("off"), "Idempotency-Key on POST and PATCH: off, optional or required"),
     field("idempotency_ttl", DURATION, Some("24h"), "Time for which a key's response is replayed"),
-    gated("idempotency_by", List("KEY"), None, "What identifies the owner of a key: ip, header:NAME or cookie:NAME"),
+    field("idempotency_by", List("KEY"), None, "What identifies the owner of a key: ip, header:NAME or cookie:NAME"),
     field("cache", Switch, None, "Cache responses as their Cache-Control allows"),
 ];
-
-/// The fields of [`Generation::RealIp`] that guard nothing, so that an earlier gateway can serve a route without them.
-pub const DISPENSABLE_FIELDS: [&str; 2] = ["location_name", "source"];
 
 /// What `defaults: nginx` changes.
 pub const NGINX_DEFAULTS: [(&str, &str); 16] = [
@@ -199,26 +177,13 @@ pub const NGINX_DEFAULTS: [(&str, &str); 16] = [
     ("accel_redirect", "true"),
 ];
 
-const fn newest(name: &'static str, kind: FieldKind, help: &'static str) -> Field {
-    Field { since: Generation::Draining, ..field(name, kind, None, help) }
-}
-
-const fn later(
-    name: &'static str,
-    kind: FieldKind,
-    default: Option<&'static str>,
-    help: &'static str,
-) -> Field {
-    Field { since: Generation::RealIp, ..field(name, kind, default, help) }
-}
-
 const fn web(
     name: &'static str,
     kind: FieldKind,
     default: Option<&'static str>,
     help: &'static str,
 ) -> Field {
-    Field { since: Generation::WebServer, ..field(name, kind, default, help) }
+    Field { is_of_web_server: true, ..field(name, kind, default, help) }
 }
 
 const fn field(
@@ -227,14 +192,5 @@ const fn field(
     default: Option<&'static str>,
     help: &'static str,
 ) -> Field {
-    Field { name, kind, default, help, since: Generation::First }
-}
-
-const fn gated(
-    name: &'static str,
-    kind: FieldKind,
-    default: Option<&'static str>,
-    help: &'static str,
-) -> Field {
-    Field { since: Generation::Sites, ..field(name, kind, default, help) }
+    Field { name, kind, default, help, is_of_web_server: false }
 }

@@ -28,7 +28,7 @@ use std::time::Duration;
 use balancing::{BreakerConfig, Gcra, PoolConfig};
 use http::HeaderName;
 
-pub use fields::{DISPENSABLE_FIELDS, FIELDS, Field, FieldKind, Generation, NGINX_DEFAULTS};
+pub use fields::{FIELDS, Field, FieldKind, NGINX_DEFAULTS};
 pub use files::Files;
 pub use matching::{FAMILIES, Matching, NO_HOST, PathMatch, without_family};
 pub use media::{MEDIA_TYPES, MediaTypes};
@@ -75,8 +75,8 @@ pub struct Route {
     /// `path` without percent-encoding.
     pub decoded_path: Vec<u8>,
     pub matching: Matching,
-    /// The oldest gateway that can serve it, and the field that says so.
-    pub needs: (Generation, &'static str),
+    /// Whether the client's headers must be kept beside those for the backend.
+    pub reads_client_headers: bool,
     pub has_nginx_defaults: bool,
     pub protocol: Protocol,
     pub upgrades: Upgrades,

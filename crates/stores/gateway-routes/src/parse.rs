@@ -6,9 +6,8 @@ use types::ColdSort;
 use crate::reader::Reader;
 use crate::values::{self, duration, duration_or_off, key_source, number, one_of};
 use crate::{
-    Addresses, Backends, FIELDS, Generation, HOSTS_MAX, Idempotency, InvalidRoute, Matching, NO_HOST,
-    Protocol, ProxyVersion, RateLimit, Reuse, Route, Rule, Site, Spec, Split, Timeouts, Upgrades,
-    without_family,
+    Addresses, Backends, FIELDS, HOSTS_MAX, Idempotency, InvalidRoute, Matching, NO_HOST, Protocol,
+    ProxyVersion, RateLimit, Reuse, Route, Site, Spec, Split, Timeouts, Upgrades,
 };
 
 const RETRIES_MAX: u32 = 10;
@@ -34,21 +33,9 @@ impl Route {
         let (name, hosts) = (fields.get("name", values::check_name)?, fields.hosts()?);
         let matching = Matching::read(&fields)?;
         let ((path, decoded_path), site) = (matching.read_path(&fields)?, Site::read(&fields, &matching)?);
-        let given = FIELDS
-            .iter()
-            .filter(|field| spec.contains_key(field.name))
-            .map(|field| (field.since, field.name));
-        let by_variables =
-            site.check_variables(matching.regex.as_ref())?.map(|field| (Generation::WebServer, field));
-        let by_values = [
-            ("host", hosts.iter().any(|host| host == NO_HOST)),
-            ("listeners", matching.listeners.iter().any(|name| without_family(name) != name)),
-            ("rules", site.rules.iter().any(Rule::tests_a_file)),
-        ];
-        let by_values =
-            by_values.into_iter().filter(|(_, is_new)| *is_new).map(|(field, _)| (Generation::RealIp, field));
-        let has_prefix = hosts.iter().any(|host| values::host_prefix(host).is_some());
-        let by_values = by_values.chain(has_prefix.then_some((Generation::HostPrefixes, "host")));
+        site.check_variables(matching.regex.as_ref())?;
+        let reads_client_headers = site.has_variables_of_headers()
+            || FIELDS.iter().any(|field| field.is_of_web_server && spec.contains_key(field.name));
         let default_host = fields.hosts_as_given()?.into_iter().find(|host| host != "*" && host != NO_HOST);
         fields.optional("source", values::file_path)?;
         let upgrades = [("all", Upgrades::All), ("websocket", Upgrades::Websocket), ("none", Upgrades::None)];
@@ -60,12 +47,7 @@ impl Route {
             decoded_path,
             path,
             matching,
-            needs: given
-                .chain(by_variables)
-                .chain(by_values)
-                .rev()
-                .max_by_key(|(since, _)| *since)
-                .unwrap_or((Generation::First, "name")),
+            reads_client_headers,
             has_nginx_defaults: fields
                 .get("defaults", |text| one_of(text, &[("althing", false), ("nginx", true)]))?,
             upgrades: fields.get("upgrades", |text| one_of(text, &upgrades))?,
@@ -310,20 +292,15 @@ mod tests {
     }
 
     #[test]
-    fn a_route_needs_the_generation_of_its_newest_field_or_variable() {
+    fn only_a_route_that_may_read_them_keeps_the_clients_headers() {
         for (fields, expected) in [
-            (json!({ "retries": 1 }), Generation::First),
-            (json!({ "request_headers": "A: $host$$" }), Generation::Sites),
-            (json!({ "request_headers": "A: $uri" }), Generation::WebServer),
-            (json!({ "request_headers": "A: ${host}" }), Generation::WebServer),
-            (json!({ "buffer_requests": false }), Generation::WebServer),
-            (json!({ "listeners": "80" }), Generation::WebServer),
-            (json!({ "listeners": "80/ipv4" }), Generation::RealIp),
-            (json!({ "host": "(none)" }), Generation::RealIp),
-            (json!({ "rules": "if -f /srv/down return 503" }), Generation::RealIp),
-            (json!({ "real_ip_from": "10.0.0.0/8" }), Generation::RealIp),
+            (json!({ "retries": 1 }), false),
+            (json!({ "request_headers": "A: $host$$" }), false),
+            (json!({ "request_headers": "A: $http_b" }), true),
+            (json!({ "request_headers": "A: $proxy_add_x_forwarded_for" }), true),
+            (json!({ "accel_redirect": true }), true),
         ] {
-            assert_eq!(parse(fields.clone()).unwrap().needs.0, expected, "{fields}");
+            assert_eq!(parse(fields.clone()).unwrap().reads_client_headers, expected, "{fields}");
         }
     }
 

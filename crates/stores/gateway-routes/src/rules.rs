@@ -162,10 +162,6 @@ impl Rule {
         }
     }
 
-    pub(crate) fn tests_a_file(&self) -> bool {
-        matches!(self.condition, Some(Condition::File { .. }))
-    }
-
     /// The variables that it can set.
     pub(crate) fn declared(&self) -> Vec<&str> {
         let mut names = match &self.condition {

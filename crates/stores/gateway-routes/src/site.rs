@@ -176,19 +176,19 @@ impl Site {
         })
     }
 
-    /// Refuses a variable that nothing sets. Returns the first field whose variables an earlier gateway would not know.
-    pub(crate) fn check_variables(
-        &self,
-        regex: Option<&Pattern>,
-    ) -> Result<Option<&'static str>, InvalidRoute> {
+    /// Refuses a variable that nothing sets.
+    pub(crate) fn check_variables(&self, regex: Option<&Pattern>) -> Result<(), InvalidRoute> {
         let mut declared: Vec<&str> = regex.into_iter().flat_map(Pattern::names).collect();
         declared.extend(self.rules.iter().flat_map(Rule::declared));
         declared.extend(self.replacements().flat_map(|(_, replacement)| replacement.from.declared()));
-        let templates = self.templates();
-        for (field, template) in &templates {
+        for (field, template) in self.templates() {
             template.check_variables(&declared).map_err(|reason| InvalidRoute::new(field, reason))?;
         }
-        Ok(templates.iter().find(|(_, template)| template.is_extended).map(|(field, _)| *field))
+        Ok(())
+    }
+
+    pub(crate) fn has_variables_of_headers(&self) -> bool {
+        self.templates().iter().any(|(_, template)| template.may_read_headers())
     }
 
     fn replacements(&self) -> impl Iterator<Item = (&'static str, &Replacement)> {

@@ -4,8 +4,7 @@ use std::path::Path;
 
 use http::{HeaderName, HeaderValue};
 
-/// Those that gateways before [`Generation::WebServer`](crate::Generation) know.
-const FIRST_VARIABLES: [(&str, Part); 7] = [
+const VARIABLES: [(&str, Part); 15] = [
     ("host", Part::Host),
     ("http_host", Part::Authority),
     ("scheme", Part::Scheme),
@@ -13,8 +12,6 @@ const FIRST_VARIABLES: [(&str, Part); 7] = [
     ("request_uri", Part::RequestUri),
     ("request_id", Part::RequestId),
     ("rest", Part::Rest),
-];
-const LATER_VARIABLES: [(&str, Part); 8] = [
     ("uri", Part::Path),
     ("args", Part::Query),
     ("is_args", Part::QueryMark),
@@ -28,8 +25,6 @@ const LATER_VARIABLES: [(&str, Part); 8] = [
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Template {
     pub parts: Vec<Part>,
-    /// Whether only a gateway of [`Generation::WebServer`](crate::Generation) can read it.
-    pub(crate) is_extended: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,7 +68,7 @@ impl Template {
     }
 
     pub(crate) fn parse_body(mut text: &str) -> Result<Template, String> {
-        let mut template = Template { parts: Vec::new(), is_extended: false };
+        let mut template = Template { parts: Vec::new() };
         while let Some((before, after)) = text.split_once('$') {
             template.push_text(before);
             if let Some(rest) = after.strip_prefix('$') {
@@ -84,12 +79,19 @@ impl Template {
             let name;
             (name, text) =
                 split_variable(after).ok_or("a $ begins no variable: write $$ for a dollar sign")?;
-            let first = FIRST_VARIABLES.into_iter().find(|(known, _)| *known == name);
-            template.is_extended |= first.is_none() || after.starts_with('{');
             template.parts.push(Part::of(name));
         }
         template.push_text(text);
         Ok(template)
+    }
+
+    /// False if it has only variables that are known not to.
+    pub(crate) fn may_read_headers(&self) -> bool {
+        use Part::{Authority, Client, Host, RequestId, RequestUri, Rest, Scheme, Text};
+        let is_plain = |part: &Part| {
+            matches!(part, Text(_) | Host | Authority | Scheme | Client | RequestUri | RequestId | Rest)
+        };
+        !self.parts.iter().all(is_plain)
     }
 
     /// The text before the first variable.
@@ -125,8 +127,7 @@ impl Template {
             _ => None,
         });
         let Some(name) = unknown else { return Ok(()) };
-        let known: Vec<_> =
-            FIRST_VARIABLES.into_iter().chain(LATER_VARIABLES).map(|(name, _)| name).collect();
+        let known: Vec<_> = VARIABLES.into_iter().map(|(name, _)| name).collect();
         Err(format!(
             "unknown variable ${name}: use ${}, $http_NAME, $cookie_NAME, $arg_NAME, $auth_NAME, $1 to $9, or $$ for a dollar sign",
             known.join(", $")
@@ -153,7 +154,7 @@ impl Part {
             ("arg", rest) => Some(Part::Argument(rest.to_owned())),
             _ => None,
         };
-        let fixed = FIRST_VARIABLES.into_iter().chain(LATER_VARIABLES).find(|(known, _)| *known == name);
+        let fixed = VARIABLES.into_iter().find(|(known, _)| *known == name);
         let capture = || name.parse().ok().filter(|number| (1..=9).contains(number)).map(Part::Capture);
         fixed
             .map(|(_, part)| part)

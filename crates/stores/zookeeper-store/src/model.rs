@@ -9,7 +9,7 @@ use keyspaces::fork::OnFork;
 use keyspaces::history::History;
 use keyspaces::{Keyspace, Model, ReplicaHandle, Setting, Spec, Started, Usage};
 use node::{Binding, Config, Extent, Keyring, Node, OfflineMember, RepairError, Source, StartError};
-use state_machine::{Feature, LeaderTimers, StateMachine};
+use state_machine::{LeaderTimers, StateMachine};
 use zookeeper_machine::{Command, Machine, Settings};
 
 use crate::export::ImageExporter;
@@ -55,13 +55,6 @@ impl Model for ZookeeperModel {
         }
         Setting::check_all(options::SETTINGS, spec)?;
         options::parse(&spec.options).map(drop)
-    }
-
-    fn required_feature(&self, spec: &Spec) -> Option<Feature> {
-        if spec.options.contains_key(options::UNUSED_CONTAINER) {
-            return Some(Feature::ZooKeeperUpkeep);
-        }
-        spec.options.keys().any(|name| name != keyspaces::QUOTA_OPTION).then_some(Feature::CurrentZooKeeper)
     }
 
     fn can_hide_keys(&self) -> bool {

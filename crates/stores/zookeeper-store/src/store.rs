@@ -9,7 +9,6 @@ use budget::memory::{Account, View, ViewOwner, buffer_bytes_max};
 use futures_util::future::BoxFuture;
 use keyspaces::OpenKeyspace;
 use node::{MachineHandle, ProposeError, ReadError};
-use state_machine::Feature;
 use tokio::sync::watch;
 use types::Time;
 use zookeeper_machine::{Command, ImportError, LongRead, Machine, Replica, Settings};
@@ -123,11 +122,9 @@ impl Store {
         self.settings.borrow().clone()
     }
 
-    /// Whether a connection that has just been opened may use `settings`: they are still the latest, and the group's version has them.
-    /// A new group raises its version just after its start.
+    /// Whether a connection that has just been opened may use `settings`: they are still the latest.
     pub fn is_in_force(&self, settings: &Settings) -> bool {
         *self.settings() == *settings
-            && (self.handle.version().has(Feature::CurrentZooKeeper) || *settings == Settings::default())
     }
 
     /// A change closes all connections. Their clients come back with their sessions, log in again and get the new timeouts.

@@ -26,7 +26,6 @@ pub struct Contents {
     pub keys: usize,
     /// Its function libraries.
     pub libraries: usize,
-    /// The cluster's time, in Unix milliseconds. It is left out until the upgrade to 0.4.0 is finalized.
-    #[serde(default)]
-    pub time_ms: Option<i64>,
+    /// The cluster's time, in Unix milliseconds.
+    pub time_ms: i64,
 }

@@ -45,7 +45,6 @@ pub struct Cluster {
     pub samples: BTreeMap<&'static str, Message>,
     /// Whether nodes start with the joining state enabled.
     pub has_joining: bool,
-    has_deltas: bool,
     /// Nodes whose idea of the time that has passed is so many milliseconds ahead.
     pub clock_errors: BTreeMap<NodeId, i64>,
     pub may_sweep: bool,
@@ -117,20 +116,6 @@ impl Cluster {
     }
 
     pub fn planted(count: u64, config: Config, planted: Option<Planted>) -> Cluster {
-        Cluster::build(count, config, planted, true)
-    }
-
-    /// Its nodes must work with those of release 0.7.0.
-    pub fn before_upgrade(count: u64, config: Config) -> Cluster {
-        Cluster::build(count, config, None, false)
-    }
-
-    pub fn finalize_upgrade(&mut self) {
-        self.has_deltas = true;
-        self.hosts.values_mut().for_each(|host| host.node.enable_deltas());
-    }
-
-    fn build(count: u64, config: Config, planted: Option<Planted>, has_deltas: bool) -> Cluster {
         let mut cluster = Cluster {
             ring: Ring::new(&members(count), config.quorums.n()),
             config,
@@ -144,7 +129,6 @@ impl Cluster {
             longest_message: 0,
             samples: BTreeMap::new(),
             has_joining: false,
-            has_deltas,
             clock_errors: BTreeMap::new(),
             may_sweep: true,
             planted,
@@ -173,9 +157,6 @@ impl Cluster {
         self.planted.into_iter().for_each(|bug| node.plant(bug));
         if self.has_joining {
             node.enable_joining(false).unwrap();
-        }
-        if self.has_deltas {
-            node.enable_deltas();
         }
         self.hosts.insert(id, Host { node, engine, log: Vec::new() });
         self.tell_time();

@@ -28,8 +28,7 @@ fn apply_with(record: &mut Record, replica: usize, wall: i64, update: &Update, b
     // A put or a delete with a context has just read this replica.
     let context = update.context().map(|_| Context::of(record));
     let wall = WallTime(wall);
-    let writer =
-        Writer { replica: replica as u64, wall, passed: wall, latest: Some(wall), has_deltas: true, bugs };
+    let writer = Writer { replica: replica as u64, wall, passed: wall, latest: Some(wall), bugs };
     let Ok((after, _)) =
         Editor::new(record.clone(), Tally::default(), writer).apply(update, context.as_ref())
     else {

@@ -1,22 +1,19 @@
-//! Until deltas are enabled, nodes store and send what release 0.7.0 does. Its rows keep their meaning afterwards.
+//! The rows of release 0.7.0 keep their meaning.
 
 use std::hash::{Hash, Hasher};
 
 use bytes::Bytes;
-use types::{Fingerprinter, NodeId, WallTime, Wire};
+use types::{Fingerprinter, NodeId, Wire};
 
-use super::cluster::{Cluster, add, bare_config, bytes, config, increment, remove, set, set_field, string};
-use crate::{Config, Record, RequestError, Update};
+use super::cluster::{Cluster, bare_config, increment, set, string};
+use crate::{Record, Update};
 
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
 
 #[test]
 fn a_record_has_the_bytes_and_the_digest_of_release_0_7_0() {
-    let dot = [7_u64.to_le_bytes(), 2_u64.to_le_bytes()].concat();
-    let one = 1_u32.to_le_bytes();
-    let count = [&[1, 0][..], &40_i64.to_le_bytes()].concat();
-    let stored = Bytes::from([&one[..], &dot, &one, &dot, &9_i64.to_le_bytes(), &count].concat());
+    let stored = old_counter();
     let record = Record::from_bytes(stored.clone()).unwrap();
     assert_eq!((record.value(), record.to_bytes()), (string("40"), stored));
 
@@ -29,41 +26,9 @@ fn a_record_has_the_bytes_and_the_digest_of_release_0_7_0() {
 }
 
 #[test]
-fn before_the_upgrade_nothing_new_is_sent_or_stored() {
-    let mut cluster = Cluster::before_upgrade(2, Config { split_bytes: 0, ..config(2, 2, 2) });
-    let delete = Update::Delete { context: None };
-    let keep = Update::SetKeepingDeadline { value: bytes("1") };
-    let updates = [
-        increment(None, 1),
-        keep,
-        increment(None, 1),
-        delete.clone(),
-        add(&["a", "b"]),
-        remove("a"),
-        delete,
-        set_field("f", "1"),
-    ];
-    for (update, at) in updates.into_iter().zip([A, B].into_iter().cycle()) {
-        let response = cluster.update(at, "k", update).unwrap();
-        assert_eq!(response.context.len(), response.record.clock.size() + 16);
-        assert!(response.record.is_legacy());
-        assert_eq!(cluster.hosts[&A].node.leaf_hash(b"k"), Some(response.record.digest(b"k")));
-    }
-    assert!(cluster.samples.values().all(|message| !message.body.shows_deltas()));
-    assert!(cluster.hosts[&A].log.iter().flat_map(|it| &it.batch.changes).all(|(space, ..)| space.0 <= 5));
-
-    let expiring = Update::SetUntil { value: bytes("v"), at: WallTime(9) };
-    let record = Cluster::new(1, config(1, 1, 1)).update(A, "k", expiring.clone()).unwrap().record;
-    for update in [expiring, Update::Merge { record }] {
-        assert_eq!(cluster.update(A, "k", update), Err(RequestError::NeedsUpgrade));
-    }
-}
-
-#[test]
-fn a_counter_from_before_the_upgrade_can_be_reset() {
-    let mut cluster = Cluster::before_upgrade(2, bare_config(2, 1, 1));
-    cluster.update(A, "k", increment(None, 1000)).unwrap();
-    cluster.finalize_upgrade();
+fn a_counter_of_release_0_7_0_can_be_reset() {
+    let mut cluster = Cluster::new(2, bare_config(2, 1, 1));
+    cluster.update(A, "k", Update::Merge { record: Record::from_bytes(old_counter()).unwrap() }).unwrap();
     cluster.cut(&[A]);
     cluster.update(A, "k", increment(None, 1)).unwrap();
     cluster.update(B, "k", set("0")).unwrap();
@@ -72,14 +37,10 @@ fn a_counter_from_before_the_upgrade_can_be_reset() {
     assert_eq!(cluster.value(A, "k"), string("1"));
 }
 
-#[test]
-fn replicas_that_notice_the_upgrade_at_different_times_agree_on_their_digests() {
-    let mut cluster = Cluster::before_upgrade(2, Config { split_bytes: 0, ..bare_config(2, 1, 1) });
-    cluster.update(A, "k", add(&["a", "b"])).unwrap();
-    cluster.hosts.get_mut(&A).unwrap().node.enable_deltas();
-    cluster.update(B, "k", add(&["c"])).unwrap();
-    cluster.update(A, "other", add(&["a"])).unwrap();
-    cluster.run(3);
-    assert_eq!(cluster.hosts[&A].node.leaf_hash(b"k"), cluster.hosts[&B].node.leaf_hash(b"k"));
-    assert_eq!(cluster.record(A, "k"), cluster.record(B, "k"));
+/// The count 40, in the second write of replica 7.
+fn old_counter() -> Bytes {
+    let dot = [7_u64.to_le_bytes(), 2_u64.to_le_bytes()].concat();
+    let one = 1_u32.to_le_bytes();
+    let count = [&[1, 0][..], &40_i64.to_le_bytes()].concat();
+    [&one[..], &dot, &one, &dot, &9_i64.to_le_bytes(), &count].concat().into()
 }

@@ -76,7 +76,7 @@ impl Opening {
 
     /// `found` is what this member sees of the timeline of `home`.
     pub fn decide(&mut self, home: &Home, situation: &Situation, found: &Inspection) -> Decision {
-        let Settings { has_ancestry, creates_missing, .. } = self.settings;
+        let creates_missing = self.settings.creates_missing;
         let is_known = home.destination.is_none() || home.destination == found.destination;
         let may_create = is_known || creates_missing;
         planted!(MissingMountIsFirstStart in self.settings.bugs => let may_create = true);
@@ -94,9 +94,6 @@ impl Opening {
             return Decision::WrongDestination;
         }
         planted!(OutranksRivals in self.settings.bugs => return Decision::Continue(head.clone()));
-        if !has_ancestry {
-            return Decision::Continue(head.clone());
-        }
         let has_gone_on =
             self.watched_ms.is_some_and(|watched_ms| head.index.has_cuts_after(watched_ms, self.wall_ms));
         let is_unknown = !home.writers.contains(&head.writer);

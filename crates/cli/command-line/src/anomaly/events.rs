@@ -34,7 +34,7 @@ pub async fn list(client: &Client, args: &ListArgs) -> Outcome {
     }
     if !list.unanswered.is_empty() {
         let members = escape::controls(list.unanswered.join(", "));
-        output::warning(format_args!("no answer from {members}: down, paused or of an older release"));
+        output::warning(format_args!("no answer from {members}: down or paused"));
     }
     for silence in &list.silences {
         output::line(describe(silence))?;

@@ -4,7 +4,7 @@ use api_types::keyspace::{CHANGE_TIMEOUT, PATH};
 use api_types::load::{LeaderMoved, LeaderRequest};
 use clap::Args;
 use client::api::ApiFailure;
-use http::{Method, StatusCode};
+use http::Method;
 use serde_json::json;
 
 use crate::failure::{Failure, Outcome};
@@ -47,8 +47,7 @@ pub async fn run(client: &Client, args: &MoveLeaderArgs) -> Outcome {
     }
 }
 
-/// `None` if only etcd's API can do it: for `default`, at an earlier release, before an upgrade is finalized, and for a
-/// member that placement would not choose.
+/// `None` if only etcd's API can do it: for `default`, and for a member that placement would not choose.
 async fn in_any_model(client: &Client, args: &MoveLeaderArgs) -> Result<Option<LeaderMoved>, Failure> {
     let Some(keyspace) = client.keyspace().filter(|name| *name != keyspaces::DEFAULT) else {
         return Ok(None);
@@ -59,8 +58,7 @@ async fn in_any_model(client: &Client, args: &MoveLeaderArgs) -> Result<Option<L
         shard: args.shard,
     };
     match cluster.api_send(Method::POST, &format!("{PATH}/{keyspace}/leader"), &request).await {
-        Err(ApiFailure::Refused { status: StatusCode::METHOD_NOT_ALLOWED, .. }) => Ok(None),
-        Err(ApiFailure::Refused { code, .. }) if code == "not_upgraded" || code == "etcd_only" => Ok(None),
+        Err(ApiFailure::Refused { code, .. }) if code == "etcd_only" => Ok(None),
         answer => Ok(Some(answer.map_err(client::placement::failure)?)),
     }
 }

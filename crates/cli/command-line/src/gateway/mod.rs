@@ -4,7 +4,6 @@ mod route;
 mod route_args;
 mod route_file;
 mod route_import;
-mod route_legacy;
 mod route_prune;
 mod standalone;
 

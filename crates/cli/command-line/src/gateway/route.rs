@@ -2,14 +2,13 @@
 
 use std::path::Path;
 
-use api_types::upgrade::{self, UpgradeStatus};
 use gateway_proxy::ROUTES_PATH;
 use gateway_proxy::route::{FIELDS, Route, Spec};
 use http::Method;
 use serde_json::{Value, json};
 
 use super::route_args::RouteCommand;
-use super::{route_file, route_import, route_legacy, route_prune};
+use super::{route_file, route_import, route_prune};
 use crate::failure::{Failure, Outcome};
 use crate::output;
 use crate::table::Table;
@@ -61,32 +60,11 @@ async fn apply_file(client: &Client, file: &Path, prune: bool) -> Outcome {
     let stored: Vec<&Spec> =
         stored["routes"].as_array().into_iter().flatten().filter_map(Value::as_object).collect();
     let stale = if prune { route_prune::stale_routes } else { route_prune::renamed_routes };
-    let refusal = match apply(client, &routes, &stale(&routes, &stored)).await {
-        Ok(answer) => return print_applied(client, &answer),
-        Err(refusal) => refusal,
-    };
-    let converted = route_legacy::for_version_3(&routes);
-    if converted == routes || !is_before_exact_imports(client).await {
-        return Err(refusal);
-    }
-    let answer = apply(client, &converted, &stale(&converted, &stored)).await?;
-    output::warning(route_legacy::DIFFERENCES);
-    print_applied(client, &answer)
-}
-
-/// False if the cluster does not say.
-async fn is_before_exact_imports(client: &Client) -> bool {
-    let status = client.api_get::<UpgradeStatus>(upgrade::PATH).await;
-    status.is_ok_and(|status| status.version < route_legacy::EXACT_IMPORTS_SINCE)
+    print_applied(client, &apply(client, &routes, &stale(&routes, &stored)).await?)
 }
 
 async fn apply(client: &Client, routes: &[Spec], remove: &[String]) -> Result<Value, Failure> {
-    let mut request = json!({ "routes": routes });
-    // Members of 0.4.0 do not know this field.
-    if !remove.is_empty() {
-        request["remove"] = remove.into();
-    }
-    Ok(client.api_send(Method::POST, ROUTES_PATH, &request).await?)
+    Ok(client.api_send(Method::POST, ROUTES_PATH, &json!({ "routes": routes, "remove": remove })).await?)
 }
 
 fn print_applied(client: &Client, answer: &Value) -> Outcome {

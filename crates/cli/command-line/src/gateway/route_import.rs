@@ -9,7 +9,6 @@ use serde_json::json;
 
 use super::route::yaml_lines;
 use super::route_file::FILE_BYTES_MAX;
-use super::route_legacy;
 use crate::failure::{Failure, Outcome};
 use crate::output;
 
@@ -46,9 +45,6 @@ pub struct ImportArgs {
     /// Where the relative paths of root and alias begin
     #[arg(long, value_name = "DIR", default_value = "/usr/share/nginx")]
     prefix: PathBuf,
-    /// Print routes that a cluster can store before its upgrade from 0.4.0 is finalized; `route apply` converts them by itself
-    #[arg(long)]
-    for_version_3: bool,
 }
 
 /// Needs no cluster.
@@ -62,10 +58,7 @@ pub(super) fn run(args: &ImportArgs, is_json: bool) -> Outcome {
         args.file.canonicalize().ok().filter(|path| path.is_file()).map(|path| path.display().to_string());
     let options =
         Options { config_dir, source, prefix: absolute(&args.prefix)?, gateway: args.gateway.clone() };
-    let mut import = nginx_import::import(&args.file, &options).map_err(Failure::new)?;
-    if args.for_version_3 {
-        convert_for_version_3(&mut import);
-    }
+    let import = nginx_import::import(&args.file, &options).map_err(Failure::new)?;
     let refused = import.findings.iter().filter(|finding| finding.severity == Severity::Refused).count();
     let is_usable = !import.routes.is_empty() && (refused == 0 || args.keep_going);
     let printed = if is_json {
@@ -92,15 +85,6 @@ pub(super) fn run(args: &ImportArgs, is_json: bool) -> Outcome {
         _ => Err(Failure::new(format_args!("directives that cannot be honoured: {refused}"))
             .next("change them, or add --keep-going")),
     }
-}
-
-fn convert_for_version_3(import: &mut Import) {
-    let specs: Vec<_> = import.routes.iter().map(|(_, spec)| spec.clone()).collect();
-    let mut converted = route_legacy::for_version_3(&specs).into_iter().peekable();
-    import.routes.retain_mut(|(_, spec)| {
-        converted.next_if(|next| next.get("name") == spec.get("name")).map(|next| *spec = next).is_some()
-    });
-    output::warning(route_legacy::DIFFERENCES);
 }
 
 /// The refusals come last, where they are seen.

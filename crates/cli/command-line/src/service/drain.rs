@@ -14,14 +14,8 @@ pub(super) async fn run(client: &Client, id: &str, drains: bool) -> Outcome {
     let instances = listing["instances"].as_array().map_or(&[][..], Vec::as_slice);
     let is_id = instances.iter().any(|instance| instance["id"] == id);
     let id = if is_id { id } else { super::lookup::derived_id(&listing, id)?.unwrap_or(id) };
-    let Some(instance) = instances.iter().find(|instance| instance["id"] == id) else {
+    if instances.iter().all(|instance| instance["id"] != id) {
         return Err(Failure::new(format_args!("there is no instance {id:?}")).next("althing service list"));
-    };
-    if drains && instance["draining"].is_null() {
-        return Err(Failure::new(
-            "this endpoint runs an earlier release, whose gateway would move the sessions",
-        )
-        .next("upgrade the members, agents and gateways first"));
     }
     let checks: Value = client.api_get("/v1/agent/checks").await?;
     let reason = checks[format!("{SERVICE_MAINTENANCE}{id}")]["Notes"].as_str();

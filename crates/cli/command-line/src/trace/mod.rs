@@ -106,8 +106,6 @@ async fn find(client: &Client, id: &str) -> Result<Trace, Failure> {
     {
         match get(id).await {
             Err(ApiFailure::Refused { status: StatusCode::NOT_FOUND, message, .. }) => missing = message,
-            // An older member refuses a short id.
-            Err(ApiFailure::Refused { status: StatusCode::BAD_REQUEST, .. }) => {}
             found => return Ok(found?),
         }
     }
@@ -140,10 +138,6 @@ async fn list(client: &Client, args: &Filter) -> Outcome {
         !args.tag.is_empty() || parameters.iter().any(|(name, value)| *name != "limit" && value.is_some());
     parameters.extend(args.tag.iter().map(|tag| ("attribute", Some(tag.clone()))));
     let list = search(client, &parameters).await?;
-    // Releases up to 0.6.0 ignore all tags but the first.
-    if args.tag.len() > 1 && list.reach.is_none() {
-        return Err(Failure::new("several --tag options need cluster version 6"));
-    }
     warn_of(&list.unreachable);
     if client.json {
         return output::json(&json!(list));
@@ -158,11 +152,8 @@ async fn list(client: &Client, args: &Filter) -> Outcome {
     if list.traces.len() as u64 == args.limit {
         eprintln!("these are the newest {}, and more may match: use --limit or --until", args.limit);
     }
-    match list.reach {
-        // Not on standard output, where scripts expect only the table.
-        Some(reach) => eprintln!("{}", describe_reach(reach, is_search && args.reason.is_none())),
-        None => output::warning("below cluster version 6, a search may miss traces that the members hold"),
-    }
+    // Not on standard output, where scripts expect only the table.
+    eprintln!("{}", describe_reach(list.reach, is_search && args.reason.is_none()));
     Ok(ExitCode::SUCCESS)
 }
 

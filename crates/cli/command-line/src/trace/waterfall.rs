@@ -4,7 +4,7 @@ use std::fmt;
 
 use console::{Alignment, measure_text_width, pad_str};
 use report::escape;
-use trace_spans::{Attributes, OperationTotal, Trace, TraceSpan};
+use trace_spans::{Attributes, Trace, TraceSpan};
 
 use super::started;
 use crate::output;
@@ -55,10 +55,6 @@ impl Waterfall<'_> {
         }
         for gap in &self.trace.incomplete {
             writeln!(f, "incomplete: {}", escape::controls(&gap.message))?;
-        }
-        // Releases up to 0.6.0 report only this gap.
-        if self.trace.incomplete.is_empty() && self.trace.dropped_spans > 0 {
-            writeln!(f, "{} further spans were dropped: the trace is too large", self.trace.dropped_spans)?;
         }
         writeln!(f)
     }
@@ -133,11 +129,7 @@ impl Waterfall<'_> {
     }
 
     fn write_longest(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let operations = match self.trace.operations.as_slice() {
-            // Releases up to 0.7.0 do not add them up.
-            [] => OperationTotal::add_up(&mut self.trace.spans.clone(), &[]),
-            known => known.to_vec(),
-        };
+        let operations = &self.trace.operations;
         let total_us: f64 = operations.iter().map(|operation| operation.critical_us as f64).sum();
         write!(f, "\nLongest on the critical path ({CRITICAL}):")?;
         for operation in operations.iter().filter(|operation| operation.critical_us > 0).take(LONGEST_MAX) {

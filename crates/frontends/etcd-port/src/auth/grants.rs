@@ -2,7 +2,7 @@
 
 use etcd_machine::{ANONYMOUS_ROLE, AuthChange, Grant, GrantError, Rule, Scope};
 use etcd_proto::{althingpb as pb, authpb};
-use keyspaces::{DEFAULT, Feature, SYSTEM};
+use keyspaces::{DEFAULT, SYSTEM};
 use tonic::Status;
 
 use super::service::{change, permission, permission_message};
@@ -26,10 +26,8 @@ pub(crate) async fn change_grant(
         return Err(invalid(GrantError::Acl));
     }
     context.barrier(&call).await?;
-    if !context.handle.version().has(Feature::ScopedPermissions) {
-        return Err(Status::failed_precondition(
-            "scoped permissions need cluster version 2: run `althing upgrade finalize` (a PBFT cluster stays at version 1)",
-        ));
+    if !context.handle.trusts_peers() {
+        return Err(Status::failed_precondition("scoped permissions are not available under PBFT"));
     }
     if !revokes {
         check(context, &role, &grant).await?;

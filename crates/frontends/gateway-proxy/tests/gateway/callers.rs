@@ -70,6 +70,16 @@ async fn old_and_new_gateways_never_both_get_a_key() {
 }
 
 #[sim_test::test]
+async fn only_a_gateway_that_reads_all_routes_gets_any() {
+    let fixture = Fixture::start().await;
+    for (reads_all, expected) in [(false, 409), (true, 200)] {
+        let request = json!({ "after": null, "draining": true, "host_prefixes": reads_all });
+        let (status, answer) = call(fixture.api(), Method::POST, "/althing/v1/gateway/feed", &request).await;
+        assert_eq!(status, expected, "{answer}");
+    }
+}
+
+#[sim_test::test]
 async fn an_event_stream_with_a_key_is_not_held_back() {
     let fixture = Fixture::start().await;
     let port = listen(|mut stream| async move {

@@ -13,53 +13,41 @@ use trace_spans::{Context, FixedRecord, Reason, Trace, TracePart};
 
 use crate::harness::{Backend, Fixture, dead_port, header, until};
 
-/// Keeps the traces that it is sent. One of 0.7.0 takes only lists of spans.
+/// Keeps the traces that it is sent.
 struct Member {
-    is_old: bool,
     traces: Mutex<Vec<TracePart>>,
 }
 
 impl Transport for Member {
     fn post(&self, _: &'static str, body: Bytes) -> Reply {
-        let traces = match serde_json::from_slice::<Report<'_>>(&body) {
-            Ok(_) if self.is_old => return Box::pin(async { Err("invalid JSON body".to_owned()) }),
-            Ok(Report { gateway, traces, records, .. }) => {
-                let records = FixedRecord::read_all(&STANDARD.decode(records).unwrap()).unwrap();
-                records.iter().map(|record| record.part(Some(&gateway))).chain(traces.into_owned()).collect()
-            }
-            Err(_) => serde_json::from_slice::<Vec<TracePart>>(&body).unwrap(),
-        };
-        self.traces.lock().unwrap().extend(traces);
+        let Report { gateway, traces, records, .. } = serde_json::from_slice(&body).unwrap();
+        let records = FixedRecord::read_all(&STANDARD.decode(records).unwrap()).unwrap();
+        let formatted = records.iter().map(|record| record.part(Some(&gateway)));
+        self.traces.lock().unwrap().extend(formatted.chain(traces.into_owned()));
         Box::pin(async { Ok(Bytes::new()) })
     }
 }
 
 #[sim_test::test]
-async fn a_member_of_either_release_gets_each_trace_of_a_stand_alone_gateway_once() {
+async fn a_member_gets_each_trace_of_a_stand_alone_gateway_once() {
     let fixture = Fixture::start().await;
     fixture.register(Backend::named("a").await.port).await;
     fixture.route(json!({})).await;
-    for is_old in [false, true] {
-        let mut sent = Vec::new();
-        for _ in 0..3 {
-            let response = fixture.get("/").await;
-            let trace_id = Context::parse(header(response.headers(), "traceparent")).unwrap().trace_id;
-            until(|| trace_spans::recorder().part(trace_id).is_some()).await;
-            sent.push(trace_id);
-        }
-        let member = Arc::new(Member { is_old, traces: Mutex::default() });
-        let reporter = Reporter::new(member.clone(), "edge".to_owned());
-        reporter.finish().await;
-        reporter.finish().await;
-        let traces = member.traces.lock().unwrap();
-        for trace_id in sent {
-            let spans = traces.iter().filter(|part| part.trace_id == trace_id).flat_map(|part| &part.spans);
-            assert_eq!(
-                Vec::from_iter(spans.map(|span| span.member.as_deref())),
-                [Some("edge"); 2],
-                "{is_old}"
-            );
-        }
+    let mut sent = Vec::new();
+    for _ in 0..3 {
+        let response = fixture.get("/").await;
+        let trace_id = Context::parse(header(response.headers(), "traceparent")).unwrap().trace_id;
+        until(|| trace_spans::recorder().part(trace_id).is_some()).await;
+        sent.push(trace_id);
+    }
+    let member = Arc::new(Member { traces: Mutex::default() });
+    let reporter = Reporter::new(member.clone(), "edge".to_owned());
+    reporter.finish().await;
+    reporter.finish().await;
+    let traces = member.traces.lock().unwrap();
+    for trace_id in sent {
+        let spans = traces.iter().filter(|part| part.trace_id == trace_id).flat_map(|part| &part.spans);
+        assert_eq!(Vec::from_iter(spans.map(|span| span.member.as_deref())), [Some("edge"); 2],);
     }
 }
 

@@ -115,7 +115,7 @@ pub(crate) fn named_leader(hub: &Hub) -> Option<NodeId> {
 /// A client that hears of the switch asks any Sentinel for the master, and only then subscribes again. If it was sent to the old master,
 /// it could miss that Sentinel's event and stay there. Nothing would later tell it that this member has failed.
 pub(super) async fn await_agreement(hub: &Hub, leader: NodeId) {
-    if !has_listeners(hub) || !hub.host.rpc().is_enabled() {
+    if !has_listeners(hub) {
         return;
     }
     let agrees = |member: NodeId| async move {
@@ -173,7 +173,7 @@ async fn ask_if_draining(hub: &Hub, member: NodeId) -> Result<bool, CallError> {
     if member == hub.member() {
         return Ok(is_draining(hub));
     }
-    if !hub.host.rpc().is_enabled() || !hub.is_up(member) {
+    if !hub.is_up(member) {
         return Err(CallError::NotSent(Cause::Disconnected));
     }
     hub.host.rpc().call(member, &IS_DRAINING, &hub.name, ASK_TIMEOUT).await

@@ -136,7 +136,7 @@ impl Jaeger {
         unreachable: &mut Unreachable,
     ) -> Result<Vec<String>, ApiError> {
         let may_read = caller.filter_in(Scope::Traces, Verb::Read)?;
-        Ok(self.cluster.services(unreachable).await?.into_iter().filter(|name| may_read(name)).collect())
+        Ok(self.cluster.services(unreachable).await.into_iter().filter(|name| may_read(name)).collect())
     }
 
     async fn operations(
@@ -146,7 +146,7 @@ impl Jaeger {
         unreachable: &mut Unreachable,
     ) -> Result<BTreeSet<Operation>, ApiError> {
         caller.require_in(&Scope::Traces, Verb::Read, service.as_bytes())?;
-        self.cluster.operations(service, unreachable).await
+        Ok(self.cluster.operations(service, unreachable).await)
     }
 
     async fn trace(&self, caller: &Identity, request: &Request<()>) -> Result<Trace, ApiError> {
@@ -161,8 +161,8 @@ impl Jaeger {
         let may_read = caller.filter_in(Scope::Traces, Verb::Read)?;
         let _turn = self.lists.acquire().await.map_err(ApiError::internal)?;
         let mut unreachable = Unreachable::new();
-        let (ids, _) = self.cluster.search_ids(filter, &mut unreachable).await?;
-        let fetched = self.cluster.traces(&ids, &mut unreachable).await?;
+        let (ids, _) = self.cluster.search_ids(filter, &mut unreachable).await;
+        let fetched = self.cluster.traces(&ids, &mut unreachable).await;
         let readable =
             fetched.iter().flatten().filter(|it| it.spans.iter().any(|span| may_read(&span.service)));
         Ok(respond(dependencies::count(&Vec::from_iter(readable)), Vec::new()))
@@ -178,7 +178,7 @@ impl Jaeger {
             Query::Search { span, limit } => {
                 caller.require_in(&Scope::Traces, Verb::Read, span.service.as_bytes())?;
                 let filter = Filter { span: Some(span), limit: limit.min(LIMIT_MAX), ..Filter::default() };
-                let (found, is_whole) = self.cluster.search_ids(&filter, &mut unreachable).await?;
+                let (found, is_whole) = self.cluster.search_ids(&filter, &mut unreachable).await;
                 if limit > LIMIT_MAX && found.len() == LIMIT_MAX {
                     problems.push(
                         ApiError::invalid(format_args!("an answer has at most {LIMIT_MAX} traces")).into(),
@@ -192,7 +192,7 @@ impl Jaeger {
                 found
             }
         };
-        let fetched = self.cluster.traces(&ids, &mut unreachable).await?;
+        let fetched = self.cluster.traces(&ids, &mut unreachable).await;
         if fetched.len() < ids.len() {
             let count = fetched.len();
             let all = ids.len();

@@ -177,7 +177,8 @@ fn config_set(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result 
             // Earlier versions read only the start of a long value.
             let is_whole = cx.at.has(Feature::LargeRedisRequests);
             let value = if is_whole { String::from_utf8_lossy(value) } else { excerpt(value) };
-            settings.set_in(cx.at.version, &name, &value)
+            Settings::check_offered(cx.at.version, &name, &value)
+                .and_then(|()| settings.set_in(cx.at.version, &name, &value))
         } else {
             Err("duplicate parameter".into())
         };

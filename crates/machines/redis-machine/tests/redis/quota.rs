@@ -123,6 +123,19 @@ fn a_short_command_is_judged_by_what_it_adds_from_version_7_on() {
 }
 
 #[test]
+fn from_version_8_on_growth_is_checked_whatever_was_set() {
+    let mut replica = Replica::at(Version(7));
+    replica.quota_bytes = 1 << 20;
+    assert_eq!(replica.run("config set althing-check-growth no"), "+OK");
+    replica.raise(Version(8));
+    assert!(replica.run("setrange large 100000000 x").starts_with("-OOM"));
+    assert_eq!(replica.run("setrange small 100 x"), ":101");
+    assert!(replica.run("config get althing-check-growth").contains("yes"));
+    assert!(replica.run("config set althing-check-growth no").contains("cannot be turned off"));
+    assert_eq!(replica.run("config set althing-check-growth yes"), "+OK");
+}
+
+#[test]
 fn a_stored_result_is_judged_by_what_it_adds_from_version_7_on() {
     let filled = |version, add: &str| {
         let mut replica = Replica::at(version);

@@ -50,7 +50,7 @@ impl Replica {
         let mut replica =
             Replica { applier, now_ms: 1_700_000_000_000, quota_bytes: 0, events: Vec::new(), number: 0 };
         replica.append(Bytes::new());
-        replica.append(version.to_command());
+        replica.raise(version);
         replica
     }
 
@@ -133,6 +133,10 @@ impl Replica {
         let mut applier = Applier::new(Machine::default(), Header::default());
         applier.install(writer.at(), &mut |index: u64| chunks.get(index as usize).cloned()).expect("intact");
         Replica { applier, events: Vec::new(), ..*self }
+    }
+
+    pub fn raise(&mut self, version: Version) {
+        self.append(version.to_command());
     }
 
     fn append(&mut self, body: Bytes) -> Option<Outcome> {

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::join_all;
-use keyspaces::Feature;
 use recovery_core::scheduled_backups::Members;
 use replica_reader::Cluster;
 use rpc::{Codec, Method};
@@ -51,21 +50,19 @@ impl Run {
             Members { disks: cluster.disks(), runs: vec![self.id.clone()], ..Members::default() };
         let mut others = cluster.host().members();
         others.retain(|member| member.id != cluster.me());
-        if !cluster.host().rpc().is_enabled() {
-            return Members { has_legacy: !others.is_empty(), ..members };
+        // A Byzantine member could stop all backups by saying that it writes one.
+        if !cluster.keyspaces().default_store().trusts_peers() {
+            return Members { has_silent: !others.is_empty(), ..members };
         }
         let timeout = cluster.keyspaces().config().election_timeout;
         let calls: Vec<_> =
             others.iter().map(|member| cluster.call(member.id, &RUN, &true, timeout)).collect();
-        // A member that is starting lacks the method too, and must not make another cluster's backups pass for its own.
-        let may_be_legacy = !cluster.keyspaces().has(Feature::Ancestry);
         for answer in join_all(calls).await {
             match answer {
                 Ok(Answer { id, is_writing }) => {
                     members.runs.push(id);
                     members.is_writing |= is_writing;
                 }
-                Err(error) if may_be_legacy && error.lacks_method() => members.has_legacy = true,
                 Err(_) => members.has_silent = true,
             }
         }

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use destination::{Destination, DestinationError};
 use encryption::{FileWriter, Keyring};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use keyspaces::Feature;
 use keyspaces::export::Export;
 use recovery_core::scheduled_backups::{Due, WRITER_SILENCE_MAX};
 use sha2::{Digest, Sha256};
@@ -58,9 +57,7 @@ pub(super) async fn upload(
     };
     let manifest = tokio::select! { manifest = keyspaces(backups, destination, name, due) => manifest?, never = heartbeats => never };
     let manifest = Manifest { schedule: Some(scheduled), ..manifest };
-    let member = backups.cluster.keyspaces();
-    // Until manifests name their history, the cluster may go back to a release that reads no sealed option.
-    let keys = member.config().encryption.as_ref().filter(|_| member.has(Feature::HistoryIdentity));
+    let keys = backups.cluster.keyspaces().config().encryption.as_ref();
     destination.put(name, Manifest::FILE, destination::sealed_text(&manifest, keys).into()).await?;
     destination.remove(name, HEARTBEAT).await.ok(); // it goes with the backup at the latest
     Ok(manifest.gaps())

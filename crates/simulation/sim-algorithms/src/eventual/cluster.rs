@@ -151,7 +151,7 @@ impl System for Eventual {
         let engine = self.hosts[index(node)].engine.clone();
         let mut core =
             Node::open(node, config, ring, engine, rng.next_u64(), env.now_at(node)).expect(IN_MEMORY);
-        // The other seeds run as a cluster does before its upgrade is finalized.
+        // The other seeds show that repair alone also converges.
         if (3..6).contains(&(env.seed % 8)) {
             core.enable_joining(env.now() == Default::default()).expect(IN_MEMORY);
         }
@@ -170,7 +170,6 @@ impl System for Eventual {
         if let Some(crate::Planted::Eventual(bug)) = self.planted {
             self.process(node).core.plant(bug);
         }
-        self.follow_upgrade(env, node);
         let first_look = millis_between(&mut rng, 1, DETECTION_INTERVAL.as_millis() as u64);
         env.set_timer(node, env.now() + first_look, Timer::Detector);
         self.schedule_client(env, node);
@@ -372,15 +371,8 @@ impl Eventual {
         Ok(())
     }
 
-    fn follow_upgrade(&mut self, env: &Env, node: NodeId) {
-        if self.setup.deltas_from.is_some_and(|from| from <= env.now()) {
-            self.process(node).core.enable_deltas();
-        }
-    }
-
     /// A peer counts as alive if it runs and the link works both ways. Clogged and lossy links go unnoticed.
     fn detect(&mut self, env: &mut Env, node: NodeId) {
-        self.follow_upgrade(env, node);
         let process = self.process(node);
         for peer in env.nodes().filter(|peer| *peer != node) {
             let is_linked = !env.network.is_cut((node, peer)) && !env.network.is_cut((peer, node));

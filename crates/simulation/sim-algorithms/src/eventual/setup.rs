@@ -25,8 +25,8 @@ pub(crate) struct Setup {
     pub config: Config,
     /// Nodes are dealt into this many zones.
     pub zones: u64,
-    /// When the upgrade is finalized, if it is. Each node then enables deltas as soon as it notices.
-    pub deltas_from: Option<Time>,
+    /// Whether clients also let keys expire, reset counters and read single members.
+    pub uses_all_requests: bool,
     /// Whether clients write the session after its deadline, while nodes that have restarted hear no other clocks.
     pub has_late_writes: bool,
 }
@@ -49,12 +49,8 @@ impl Setup {
             split_bytes: [0, 100, SPLIT_BYTES][(seed % 3) as usize],
             ..Config::new(quorums, [0; 32])
         };
-        let deltas_from = match seed % 7 {
-            0 => None,
-            4 => Some(Time(0) + FAULT_PHASE / 2),
-            _ => Some(Time(0)),
-        };
-        Setup { config, zones: rng.between(1, 3), deltas_from, has_late_writes: seed % 5 == 3 }
+        let uses_all_requests = !matches!(seed % 7, 0 | 4);
+        Setup { config, zones: rng.between(1, 3), uses_all_requests, has_late_writes: seed % 5 == 3 }
     }
 
     /// Whether every read quorum meets every write quorum.

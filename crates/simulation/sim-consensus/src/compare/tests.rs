@@ -37,7 +37,7 @@ fn a_scenario_is_a_schedule_that_anybody_can_replay() {
         let schedule = options.schedule.clone().unwrap();
         assert_eq!(schedule.to_string().parse(), Ok(schedule), "{scenario}");
         let line = options.replay_line(7);
-        assert!(line.ends_with(&format!("--schedule {scenario} --calm")), "{line}");
+        assert!(line.ends_with(&format!("--schedule {scenario} --baseline")), "{line}");
         assert_eq!(scenario.name.parse(), Ok(scenario));
     }
 }

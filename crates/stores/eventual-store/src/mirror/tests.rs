@@ -87,8 +87,7 @@ impl Keyspace {
         let config = Config::new(Quorums::new(1, 1, 1).unwrap(), [0; 32]);
         let ring = Ring::new(&[Member { id, zone: String::new(), is_leaving: false }], 1);
         let engine = MemEngine::default();
-        let mut node = Node::open(id, config, ring, engine.clone(), seed, Now::default()).unwrap();
-        node.enable_deltas();
+        let node = Node::open(id, config, ring, engine.clone(), seed, Now::default()).unwrap();
         Keyspace { node, engine, now: Now::default() }
     }
 

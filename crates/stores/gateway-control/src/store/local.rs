@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   gateway/v1/idempotency/DIGEST   {"fingerprint", "owner", "response"}, with a lease
-//!     …/DIGEST/CALLER               the same, from cluster version 2
+//!     …/DIGEST/CALLER               the same, for one caller
 //!   gateway/v1/acme/KEY             see `certificates::rows`
 //!   gateway/v1/quota/KEY            GCRA's theoretical arrival time in Unix nanoseconds, with a lease
 //! ```
@@ -15,19 +15,18 @@ use balancing::Gcra;
 use etcd_machine::{
     Compare, EventKind, KeyValue, LeaseId, RangeRequest, RequestOp, ResponseOp, Revision, TxnRequest,
 };
-use gateway_routes::Generation;
 use serde::{Deserialize, Serialize};
-use service_kit::{ApiError, Feature, Host, SYSTEM, Store, ops};
+use service_kit::{ApiError, Host, SYSTEM, Store, ops};
 use serving::Freshness;
 
 use types::Time;
 use types::sync::lock;
 
+use super::routes;
 use super::wire::{
     self, ACME_PREFIX, AcmeRequest, Claim, ClaimRequest, Feed, FeedRequest, FinishRequest, Quota,
     QuotaRequest, Row, StoredResponse,
 };
-use super::{legacy, routes};
 
 const IDEMPOTENCY_PREFIX: &str = "gateway/v1/idempotency/";
 const QUOTA_PREFIX: &str = "gateway/v1/quota/";
@@ -76,29 +75,11 @@ impl Local {
         Local { host, leases: Mutex::default() }
     }
 
-    /// A gateway of an earlier release gets all rows after each change of a route, since one route can close others for it.
     pub(crate) async fn feed(&self, request: FeedRequest) -> Result<Feed, ApiError> {
-        let mut feed = self.changes(&request).await?;
-        let has_routes = feed.rows.iter().any(|row| row.key.starts_with(routes::PREFIX));
-        if has_routes && !request.real_ip && !feed.reset {
-            feed = self.changes(&FeedRequest { after: None, ..request }).await?;
-        }
+        // It would skip a route that it cannot read, and send that route's requests to one with fewer guards.
         if !request.host_prefixes {
-            legacy::simplify_routes_of_version_7(&mut feed.rows);
+            return Err(ApiError::conflict("this gateway is older than release 0.8.0: upgrade it"));
         }
-        if !request.draining {
-            legacy::simplify_routes_of_version_5(&mut feed.rows);
-        }
-        if has_routes && !request.real_ip {
-            legacy::close_routes_of_version_4(&mut feed.rows);
-            if !request.web_server {
-                legacy::close_unknown_routes(&mut feed.rows);
-            }
-        }
-        Ok(feed)
-    }
-
-    async fn changes(&self, request: &FeedRequest) -> Result<Feed, ApiError> {
         let store = self.host.system()?;
         let mut prefixes = vec![registry_catalog::PREFIX, routes::PREFIX];
         prefixes.extend(request.acme.then_some(ACME_PREFIX));
@@ -135,12 +116,12 @@ impl Local {
         Ok(Feed { revision, reset: false, rows })
     }
 
-    /// A row without a caller, from an older gateway or from before version 2, stands for all callers. So a request that is
+    /// A row without a caller stands for all callers. So a request that is
     /// repeated across an upgrade always meets its first claim, and the fingerprint keeps the response from other callers.
     pub(crate) async fn claim(&self, request: ClaimRequest) -> Result<Claim, ApiError> {
         let (store, key) = (self.host.system()?, format!("{IDEMPOTENCY_PREFIX}{}", request.key));
         let own = IdempotencyRow { fingerprint: request.fingerprint, owner: request.owner, response: None };
-        let (own_key, rivals) = match request.caller.filter(|_| self.host.has(Feature::GatewaySites)) {
+        let (own_key, rivals) = match request.caller {
             Some(caller) => (format!("{key}/{caller}"), ops::key_range(key)),
             None => (key.clone(), RangeRequest { limit: 1, ..ops::prefix_range(format!("{key}/")) }),
         };
@@ -205,7 +186,6 @@ impl Local {
     }
 
     pub(crate) async fn acme(&self, request: AcmeRequest) -> Result<bool, ApiError> {
-        self.require(Generation::Sites, "ACME")?;
         let (store, key) = (self.host.system()?, format!("{ACME_PREFIX}{}", request.key));
         let found = store.get(key.clone()).await?;
         if crate::in_doubt::are_orders_held(&store)? {
@@ -222,24 +202,6 @@ impl Local {
             request.value.map_or_else(|| ops::delete(key.clone()), |value| ops::put(key.clone(), value));
         let swap = self.swap(&store, &key, found.map_or(0, |pair| pair.mod_revision), operation).await?;
         Ok(matches!(swap, Swap::Done))
-    }
-
-    /// Refuses to store what an earlier release could not read.
-    pub(crate) fn require(&self, generation: Generation, what: &str) -> Result<(), ApiError> {
-        let (feature, version) = match generation {
-            Generation::First => return Ok(()),
-            Generation::Sites => (Feature::GatewaySites, 2),
-            Generation::WebServer => (Feature::GatewayWebServer, 3),
-            Generation::RealIp => (Feature::GatewayRealIp, 4),
-            Generation::Draining => (Feature::GatewayDraining, 5),
-            Generation::HostPrefixes => (Feature::GatewayHostPrefixes, 7),
-        };
-        if self.host.has(feature) {
-            return Ok(());
-        }
-        Err(ApiError::conflict(format_args!(
-            "{what} needs cluster version {version}; run `althing upgrade finalize`"
-        )))
     }
 
     /// Runs `operation` if `key` was last written at `revision`.

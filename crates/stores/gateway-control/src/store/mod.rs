@@ -1,6 +1,5 @@
 //! What a gateway asks of the store: directly in a member, or over the JSON API when it runs alone.
 
-pub(crate) mod legacy;
 mod local;
 pub(crate) mod routes;
 pub mod wire;

@@ -15,7 +15,7 @@ pub(crate) const CLAIM_PATH: &str = "/althing/v1/gateway/claim";
 pub(crate) const FINISH_PATH: &str = "/althing/v1/gateway/finish";
 pub(crate) const QUOTA_PATH: &str = "/althing/v1/gateway/quota";
 pub(crate) const ACME_PATH: &str = "/althing/v1/gateway/acme";
-/// Takes a [`Report`], or from a gateway of 0.7.0 a list of [`TracePart`].
+/// Takes a [`Report`].
 pub const SPANS_PATH: &str = "/althing/v1/gateway/spans";
 
 /// The rows of ACME accounts and certificates.
@@ -30,16 +30,16 @@ pub struct FeedRequest {
     /// Whether to include ACME accounts and certificates.
     #[serde(default)]
     pub acme: bool,
-    /// Whether the gateway knows the fields of cluster version 3. Otherwise the routes that need them refuse every client.
+    /// Always true. A member of release 0.8.0 simplifies or closes routes unless this flag and the next three are set.
     #[serde(default)]
     pub web_server: bool,
-    /// The same for the fields of cluster version 4.
+    /// Always true.
     #[serde(default)]
     pub real_ip: bool,
-    /// Whether it knows the fields of cluster version 5. Otherwise it gets routes without their draining backends and panic thresholds.
+    /// Always true.
     #[serde(default)]
     pub draining: bool,
-    /// Whether it knows the fields of cluster version 7. Otherwise it gets no hosts that end in a wildcard, and routes with headers by status answer 501.
+    /// Always true.
     #[serde(default)]
     pub host_prefixes: bool,
 }
@@ -67,14 +67,14 @@ pub struct Row {
 pub struct ClaimRequest {
     /// A digest of the route, the `Authorization` header and the `Idempotency-Key`.
     pub key: String,
-    /// A digest of all that identifies the caller. Each caller has its own keys from cluster version 2.
+    /// A digest of all that identifies the caller. Each caller has its own keys.
     pub caller: Option<String>,
     /// A digest of the request.
     pub fingerprint: String,
     /// `ROUTE/CLIENT/NONCE`. It is unique to the request, so that a claim whose answer was lost can be repeated.
     pub owner: String,
     pub ttl_seconds: u32,
-    /// Only asks for an earlier claim, because the route is full. A member of 0.7.0 ignores this, and may grant the key.
+    /// Only asks for an earlier claim, because the route is full.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub read_only: bool,
 }

@@ -83,7 +83,7 @@ impl Sides {
             }
             failure => failure.into(),
         })?;
-        let clock_offset_ms = contents.time_ms.map_or(0, |time_ms| time_ms - unix_ms());
+        let clock_offset_ms = contents.time_ms - unix_ms();
         let lag = match seed.field("master_link_status") {
             Some(_) if !is_cluster => migrate::await_redis_replica(endpoint).await.err(),
             _ => None,

@@ -76,9 +76,7 @@ impl CutOver {
             mark(feeds, ends);
         }
         let since = Instant::now();
-        if target.contents.time_ms.is_some() {
-            verify::compare(target, &primaries, feeds, clock_offset_ms).await?;
-        }
+        verify::compare(target, &primaries, feeds, clock_offset_ms).await?;
         if !may_pause {
             tokio::time::sleep(QUIET_PERIOD.saturating_sub(since.elapsed())).await;
         }

@@ -201,9 +201,9 @@ async fn send_encoded(target: &Target, step: Bytes) -> Result<(), Failure> {
     target.post("follow", &[step]).await.map_err(|failure| with_hint(failure.into()))
 }
 
-/// Fails if the keyspace would evict keys or refuse writes once it is opened. A cluster before 0.4.0 cannot tell.
+/// Fails if the keyspace would evict keys or refuse writes once it is opened.
 pub(super) async fn check_room(target: &Target) -> Result<(), Failure> {
-    if target.contents.time_ms.is_some() { send(target, Step::CheckRoom).await } else { Ok(()) }
+    send(target, Step::CheckRoom).await
 }
 
 /// Reports each change of whether the copy fits into the keyspace.

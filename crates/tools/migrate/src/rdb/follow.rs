@@ -73,12 +73,7 @@ struct Follower<'a> {
 pub async fn follow(client: &Client, url: &str, options: &ImportOptions) -> Outcome {
     let seed = Server(endpoint(url, &options.source_credentials)?);
     let (asked_ms, target) = (local_ms(), Target::open(client).await?);
-    let clock_offset_ms = target.contents.time_ms.map_or(0, |time_ms| clock_offset_ms(time_ms, asked_ms));
-    if target.contents.time_ms.is_none() {
-        output::warning(format_args!(
-            "the cluster's upgrade to 0.4.0 is not finalized: the copy may evict keys, and will not be compared with the source"
-        ));
-    }
+    let clock_offset_ms = clock_offset_ms(target.contents.time_ms, asked_ms);
     if Progress::read(&target).await?.is_none() {
         Target::empty(client).await?;
     }
@@ -284,7 +279,7 @@ impl<'a> Follower<'a> {
     fn check_clocks(&self, primaries: &[Primary]) -> Result<(), Failure> {
         let difference_ms =
             primaries.iter().map(|it| it.clock_offset_ms.abs_diff(self.clock_offset_ms)).max().unwrap_or(0);
-        if difference_ms <= CLOCK_DIFFERENCE_MS_MAX || self.target.contents.time_ms.is_none() {
+        if difference_ms <= CLOCK_DIFFERENCE_MS_MAX {
             return Ok(());
         }
         Err(Failure::new(format_args!("the clocks of the source and the cluster differ by {difference_ms} ms, and every lifetime would change by that")).next("set the clocks, and run the import again"))

@@ -17,7 +17,6 @@ use types::Wire;
 
 use super::export::{self, Export};
 use super::pieces::DumpFile;
-use super::primary::local_ms;
 use super::upload::upload_keys;
 use super::{RDB_STRING, Target};
 
@@ -39,7 +38,7 @@ struct Sender<'a> {
 impl ByPrefix for DumpFile {
     async fn compare(&self, client: &Client, prefix: &[u8]) -> Result<Comparison, Failure> {
         let target = Target::open(client).await?;
-        let now_ms = target.contents.time_ms.unwrap_or_else(local_ms);
+        let now_ms = target.contents.time_ms;
         let (mut saved, mut pieces) = (Vec::new(), self.pieces());
         while let Some(piece) = pieces.next_piece()? {
             saved.extend(keys_of(piece, prefix));

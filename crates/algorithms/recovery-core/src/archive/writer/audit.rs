@@ -104,12 +104,12 @@ impl Writer {
             self.audit.marked_ms.replace(stored.end_ms).is_some_and(|ms| period(ms) < period(stored.end_ms));
         let has_segments = found.listing.keys().any(|file| matches!(file, FileName::Log(_)));
         let is_lost = found.destination.is_none() && has_segments;
-        self.settings.has_ancestry && self.stop.is_none() && if is_home { is_old } else { is_lost }
+        self.stop.is_none() && if is_home { is_old } else { is_lost }
     }
 
     fn reason_to_stop(&self, found: &Inspection, is_in_place: bool) -> Option<Stop> {
         let is_outranked = found.heads.first().is_some_and(|main| main.writer > self.id);
-        let is_split = found.heads.len() > 1 && self.settings.has_ancestry;
+        let is_split = found.heads.len() > 1;
         planted!(OutranksRivals in self.settings.bugs => let is_split = false);
         if is_outranked || is_split {
             return Some(Stop::Rival);

@@ -272,7 +272,6 @@ impl Writer {
                 Some(self.ask_for_digests()).filter(|asked| !asked.is_empty()).map(Job::Digest)
             }
             JobKind::Verify => self.next_verification(),
-            JobKind::Merge if !self.settings.has_ancestry => None,
             // The deletion may be of a file that an earlier attempt has left.
             JobKind::Merge if matches!(self.jobs.lanes.get(&JobKind::Delete), Some(Lane::Running { .. })) => {
                 None

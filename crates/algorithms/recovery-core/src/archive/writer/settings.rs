@@ -33,8 +33,6 @@ pub struct Settings {
     pub verify_interval: Duration,
     /// How long a file stays after the index has ceased to name it, for restores that have read an earlier index.
     pub deletion_delay: Duration,
-    /// Whether the cluster records its timeline and writers. Without that, it never forks, and stores only what 0.4.0 can read.
-    pub has_ancestry: bool,
     /// Whether a timeline that is missing is begun anew in any destination.
     pub creates_missing: bool,
     /// For the simulator.
@@ -98,7 +96,6 @@ impl Settings {
             retention: Duration::from_secs(86_400),
             verify_interval: Duration::from_secs(3600),
             deletion_delay: Duration::from_secs(60),
-            has_ancestry: true,
             creates_missing: false,
             bugs: Bugs::default(),
         }

@@ -193,9 +193,9 @@ impl Writer {
         }
     }
 
-    /// The log of `group` does not continue the timeline. A cluster that cannot fork begins a new lineage.
+    /// The log of `group` does not continue the timeline.
     fn diverge(&mut self, group: u64) {
-        let can_fork = self.settings.has_ancestry;
+        let can_fork = true;
         planted!(OutranksRivals in self.settings.bugs => let can_fork = false);
         if can_fork {
             return self.stop(Stop::Diverged);

@@ -160,14 +160,6 @@ fn reading_pauses_while_the_destination_takes_nothing() {
 }
 
 #[test]
-fn before_cluster_version_4_only_the_index_file_makes_a_cut_stored() {
-    let mut script = Script::on(Index::default(), Settings { has_ancestry: false, ..Settings::example() });
-    script.cut(0, 0);
-    assert_eq!(script.uploaded(0), ["upload 1: index"]);
-    assert_eq!(script.uploaded(1), ["stored 0", "Audit"]);
-}
-
-#[test]
 fn a_timeline_is_continued_only_by_logs_that_have_its_last_entry() {
     let mut recording = Recording::new();
     (1..=5).for_each(|second| _ = recording.write_at(second * 1000));

@@ -72,7 +72,7 @@ impl Uploads {
         }
     }
 
-    /// The indexes that a reader may take now, or when an upload arrives. Readers of 0.4.0 know only the index file.
+    /// The indexes that a reader may take now, or when an upload arrives.
     ///
     /// `None` while a reader may still take an earlier writer's index.
     pub(super) fn visible(&self) -> Option<Vec<&Index>> {
@@ -128,7 +128,7 @@ impl Writer {
 
     /// The store does not permit an attempt. Returns whether the archive goes on without that file.
     pub fn handle_upload_refused(&mut self, now: Time, id: AttemptId) -> bool {
-        let may_skip = self.settings.has_ancestry;
+        let may_skip = true;
         planted!(NeedsToOverwrite in self.settings.bugs => let may_skip = false);
         if self.uploads.writing.take_if(|flush| may_skip && flush.upload == Some(id.upload)).is_none() {
             self.handle_upload_failed(now, id);
@@ -200,8 +200,7 @@ impl Writer {
             && let Some(flush) = self.uploads.flushes.pop_front()
         {
             self.recorder.index.stored_segments = flush.index.next_segment;
-            // Members of 0.4.0 read only the index file, and not its copy in a segment.
-            if flush.upload.is_some() && self.settings.has_ancestry {
+            if flush.upload.is_some() {
                 self.report(&flush);
             }
             self.uploads.unwritten = Some(flush);

@@ -115,7 +115,7 @@ async fn held_elsewhere(client: &Client, args: &Filter) -> WorkListing {
     if client.keyspace().is_some() {
         return listing;
     }
-    // An older member has no such route.
+    // A keyspace's own port has no such route.
     match unless_not_found(
         work::read(client, &[("kind", Some("lock")), ("prefix", args.name.as_deref())]).await,
     ) {

@@ -40,7 +40,7 @@ impl ScopeArgs {
 pub async fn of_role(client: &Client, role: &str) -> Result<Policy, Failure> {
     let request = althingpb::ListGrantsRequest { role: role.to_owned() };
     let scoped = match client.try_read(&request).await {
-        // etcd and earlier releases have no scopes.
+        // etcd has no scopes.
         Err(error) if error.is_unimplemented => althingpb::ListGrantsResponse::default(),
         answer => answer?,
     };

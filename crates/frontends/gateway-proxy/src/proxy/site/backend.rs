@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use gateway_routes::path::has_dot_segment;
-use gateway_routes::{Generation, PathMatch, Protocol, Route, Site};
+use gateway_routes::{PathMatch, Protocol, Route, Site};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 
 use super::edits::RequestEdits;
@@ -31,8 +31,7 @@ impl Walk<'_> {
             return Ok(());
         }
         let request = &mut *self.request;
-        // An earlier generation's route neither reads the client's headers nor hands the request on.
-        if route.needs.0 >= Generation::WebServer {
+        if route.reads_client_headers {
             self.original = Some(Box::new(request.head.headers.clone()));
         }
         if site.drop_underscores {

@@ -54,11 +54,9 @@ impl Eventual {
             return self.schedule_client(env, node);
         }
         let client = &mut self.hosts[index(node)].client;
-        let call = match self.setup.deltas_from {
-            Some(Time(0)) => {
-                client.next_call_with_deltas(self.requests + 1, env.now(), self.setup.has_late_writes)
-            }
-            _ => client.next_call(self.requests + 1),
+        let call = match self.setup.uses_all_requests {
+            true => client.next_call_with_deltas(self.requests + 1, env.now(), self.setup.has_late_writes),
+            false => client.next_call(self.requests + 1),
         };
         env.cause = Stamp::NONE;
         self.send_request(env, node, call, false);
