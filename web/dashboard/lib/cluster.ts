@@ -52,14 +52,13 @@ export interface Figures {
   cpu_seconds: number;
   requests: Record<string, number>;
   errors: number;
-  /** `errors` leaves out rejections. Release 0.7.0 has no `all_errors`. */
-  services: { service: string; count: number; errors: number; all_errors?: number }[];
+  /** `errors` leaves out rejections. */
+  services: { service: string; count: number; errors: number; all_errors: number }[];
   conditions: { name: string; severity: "warning" | "critical"; cause: string; advice: string }[];
   disk_free_bytes: number | null;
   latencies: Latencies;
   replicas: Replica[];
-  /** Release 0.7.0 has none. */
-  rings?: RingReplica[];
+  rings: RingReplica[];
 }
 
 /** A member's part of an eventual keyspace. */
@@ -162,7 +161,7 @@ export function requestsOf(figures: Figures | null, name: string): Requests {
 }
 
 export function ringOf(figures: Figures | null, keyspace: string): RingReplica | undefined {
-  return figures?.rings?.find((ring) => ring.keyspace === keyspace);
+  return figures?.rings.find((ring) => ring.keyspace === keyspace);
 }
 
 export function replicasOf(figures: Figures | null, keyspace: string): Replica[] {

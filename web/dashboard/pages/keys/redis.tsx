@@ -27,7 +27,6 @@ interface Value extends Changeable {
   ttl_ms: number | null;
   value: Excerpt | null;
   items: Item[];
-  /** The request may be forwarded to a member of release 0.7.0, which sends neither of these. */
   memory_bytes?: number;
   groups?: Group[];
 }

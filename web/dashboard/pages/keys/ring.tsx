@@ -42,7 +42,7 @@ export function Ring({ position, overview }: { position: Position; overview: Ove
   ];
   return (
     <>
-      <Unanswered members={overview.members.filter(({ figures }) => !figures?.rings).map(({ id }) => memberName(overview, id))} />
+      <Unanswered members={overview.members.filter(({ figures }) => !figures).map(({ id }) => memberName(overview, id))} />
       <Card title="Replicas">
         <Table label="Replicas" columns={REPLICA_COLUMNS} rows={replicas} rowKey={({ member }) => member} />
       </Card>

@@ -22,8 +22,7 @@ export interface RouteFigures {
 
 interface Reading {
   gateways: { member: string; read_at: number; routes: RouteFigures[] }[];
-  /** Members of release 0.6.0 and earlier do not send it. */
-  unanswered?: string[];
+  unanswered: string[];
 }
 
 /** What one route did between two readings, per second. */

@@ -17,8 +17,8 @@ export interface Summary {
 export interface Listing {
   traces: Summary[];
   unreachable: string[];
-  /** For each class of traces, the time before which some may be missing. It is unknown below cluster version 6. */
-  reach: Record<`${"error" | "slow" | "sampled" | "recent"}_unix_us`, number> | null;
+  /** For each class of traces, the time before which some may be missing. */
+  reach: Record<`${"error" | "slow" | "sampled" | "recent"}_unix_us`, number>;
 }
 
 export type Pairs = [key: string, value: string][];

@@ -69,9 +69,6 @@ function TraceList({ query }: { query: Partial<Record<string, string>> }) {
 }
 
 function describeReach(reach: Listing["reach"]): string {
-  if (!reach) {
-    return "Below cluster version 6, a search may miss traces that the members hold.";
-  }
   const [error, slow, sampled, recent] = [reach.error_unix_us, reach.slow_unix_us, reach.sampled_unix_us, reach.recent_unix_us].map((us) => time(us / 1000));
   return `A search reaches back to ${error} for errors, ${slow} for slow traces, ${sampled} for sampled ones and ${recent} for the rest.`;
 }
