@@ -73,7 +73,7 @@ export function Problem({ error }: { error: ApiError }) {
       </Empty>
     );
   }
-  const titles: Record<number, string> = { 403: "You may not read this", 404: "Not found" };
+  const titles: Record<number, string> = { 403: "You may not read this", 404: "Not found", 410: "Forgotten" };
   return (
     <Empty icon={error.status === 403 ? "locks" : "warning"} title={titles[error.status] ?? "Cannot load this"}>
       {sentence(error.message)}

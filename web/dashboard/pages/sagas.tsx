@@ -30,8 +30,9 @@ interface Saga {
   trans_type: string;
   status: Status;
   in_doubt?: boolean;
-  create_time: string;
-  update_time: string;
+  /** The times are missing once only its outcome is kept. */
+  create_time?: string;
+  update_time?: string;
   next_cron_time?: string;
   rollback_reason?: string;
   last_error?: string;
@@ -43,6 +44,7 @@ interface Call {
   op: string;
   url: string;
   status: Status;
+  skipped?: boolean;
   finish_time?: string;
   failed_attempts?: number;
   last_error?: string;
@@ -124,12 +126,15 @@ function Row({ saga, href, isSelected }: { saga: Saga; href: string; isSelected:
 }
 
 function Details({ gid }: { gid: string }) {
-  const polled = usePoll<{ transaction: Saga | null; branches: Call[]; may_be_lost?: boolean }>(withQuery(`${API}/query`, { gid }), INTERVAL_MS);
+  const polled = usePoll<{ transaction: Saga | null; branches: Call[]; may_be_lost?: boolean; forgotten?: boolean }>(withQuery(`${API}/query`, { gid }), INTERVAL_MS);
   const shown = polled.data?.transaction;
   return (
     <Card title={<span class="mono wrap">{gid}</span>} aside={shown && <SagaBadge saga={shown} />}>
       <Loaded polled={polled}>
-        {({ transaction: saga, branches, may_be_lost }) => {
+        {({ transaction: saga, branches, may_be_lost, forgotten }) => {
+          if (forgotten) {
+            return <Empty icon="search" title="This id is forgotten">It was assigned longer ago than ids are kept, and may have run.</Empty>;
+          }
           if (!saga) {
             return <Empty icon="search" title="No saga has this id">{may_be_lost && "It may have run before the cluster went back in time."}</Empty>;
           }
@@ -150,7 +155,10 @@ function Details({ gid }: { gid: string }) {
   );
 }
 
-function Result({ call: { status, failed_attempts } }: { call: Call }) {
+function Result({ call: { status, failed_attempts, skipped } }: { call: Call }) {
+  if (skipped) {
+    return <Badge tone="warning">Skipped</Badge>;
+  }
   if (status !== "prepared") {
     return <StatusBadge status={status} />;
   }

@@ -27,6 +27,7 @@ export interface Transaction {
   began_at_ms: number | null;
   user?: string;
   reason?: { message: string };
+  /** Once only the id and its outcome are kept, there are no branches and no events. */
   branches: Branch[];
   timeline?: Event[];
 }

@@ -88,13 +88,13 @@ function Details({ id }: { id: string }) {
                 ["Began", transaction.began_at_ms === null ? NONE : time(transaction.began_at_ms)],
                 ["Protocol", transaction.protocol.toUpperCase()],
                 ["Concurrency", transaction.concurrency],
-                ["Branches", plural(transaction.branches.length, "participant")],
+                ["Branches", transaction.began_at_ms === null ? "No longer kept" : plural(transaction.branches.length, "participant")],
                 ["User", transaction.user],
               ]}
             />
             {transaction.reason && <Notice tone="warning">{sentence(transaction.reason.message)}</Notice>}
             {(!transaction.finished || transaction.heuristic) && <WorkOf kind="transaction" name={`tx/${transaction.global_id ?? transaction.id}`} />}
-            <Timeline transaction={transaction} />
+            {transaction.began_at_ms !== null && <Timeline transaction={transaction} />}
           </>
         )}
       </Loaded>
