@@ -53,6 +53,9 @@ pub(crate) trait Protocol: Default + Send {
         commands: &mut Vec<Command<Self::Format>>,
     ) -> bool;
 
+    /// How much more the value that is arriving needs, if `decode` has left `input` as incomplete; 0 if there is none.
+    fn missing_bytes(&self, input: &[u8]) -> usize;
+
     /// What `decode` would make of `input`, if that is one plain `get` of one key and nothing else. Dropping the input consumes it.
     fn lone_get<'i>(&self, input: &'i [u8]) -> Option<LoneGet<'i, Self::Format>>;
 

@@ -89,6 +89,7 @@ impl<'c, P: Protocol> Connection<'c, P> {
             };
             let rights = permissions.map(|permissions| permissions.as_ref().map(rights_from));
             if !is_new && rights.as_ref().is_ok_and(|rights| self.answer_lone_get(rights.as_ref())) {
+                self.driver.expect(0);
                 if self.send_and_read().await? == Flow::Close {
                     return Ok(());
                 }
@@ -110,6 +111,9 @@ impl<'c, P: Protocol> Connection<'c, P> {
             {
                 return self.flush().await;
             }
+            let missing_bytes =
+                if is_incomplete { self.protocol.missing_bytes(self.driver.input()) } else { 0 };
+            self.driver.expect(missing_bytes);
             let needs_input =
                 is_incomplete || (self.driver.input().is_empty() && !self.protocol.has_pending());
             if needs_input && self.send_and_read().await? == Flow::Close {

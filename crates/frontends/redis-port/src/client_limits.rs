@@ -5,15 +5,12 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-use budget::memory::{buffer_bytes_max, refuse_buffer};
 use redis_machine::limits::OutputLimits;
-use redis_machine::{Error, Result, Settings};
+use redis_machine::{Error, Settings};
 
 use crate::client::Client;
+use crate::oversized::Excess;
 use crate::parser::Limits;
-
-/// Up to this size, a transaction is spared the look at the member's memory.
-const SMALL_TRANSACTION_BYTES: usize = 1 << 20;
 
 /// A copy of the settings that connections can read without a lock.
 #[derive(Debug, Default)]
@@ -54,19 +51,6 @@ impl ClientLimits {
         self.push_bytes.load(Relaxed)
     }
 
-    /// Admits a transaction that grows to `bytes`.
-    #[inline]
-    pub(crate) fn admit_transaction(&self, bytes: usize) -> Result {
-        if bytes > self.request_bytes() {
-            return Err(self.request_too_large("transaction"));
-        }
-        // Before the connection is over its share and is closed: a client that is still sending would not see that error.
-        if bytes > SMALL_TRANSACTION_BYTES && bytes / 2 > buffer_bytes_max() {
-            return Err(Error::with_code("OOM", refuse_buffer("a Redis transaction")));
-        }
-        Ok(())
-    }
-
     /// The error for a command or a transaction above [`request_bytes`](Self::request_bytes).
     pub(crate) fn request_too_large(&self, what: &str) -> Error {
         let remedy = match self.option_bytes.load(Relaxed) {
@@ -79,7 +63,16 @@ impl ClientLimits {
         ))
     }
 
-    pub(crate) fn argument_too_large(&self) -> Error {
+    /// The error for a command that the parser has refused.
+    pub(crate) fn refusal_of(&self, excess: &Excess) -> Error {
+        match excess {
+            Excess::Argument => self.argument_too_large(),
+            Excess::Command => self.request_too_large("command"),
+            Excess::Memory(error) => error.clone(),
+        }
+    }
+
+    fn argument_too_large(&self) -> Error {
         let limit = mebibytes(self.argument_bytes.load(Relaxed));
         Error::new(format_args!("the command exceeds proto-max-bulk-len, {limit} MiB for one argument"))
     }

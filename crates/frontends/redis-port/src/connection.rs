@@ -230,6 +230,7 @@ impl<'a> Connection<'a> {
             self.driver.consume(start);
             self.session.publish_profile();
         }
+        self.driver.expect(self.parser.announced_len().saturating_sub(self.driver.input().len()));
         Ok(())
     }
 
@@ -247,12 +248,7 @@ impl<'a> Connection<'a> {
                 Err(error) => error,
             };
             let (read, rest) = self.parser.take_oversized().ok_or(error)?;
-            let set = &self.session.client.limits;
-            let error = if rest.has_long_argument {
-                set.argument_too_large()
-            } else {
-                set.request_too_large("command")
-            };
+            let error = self.session.client.limits.refusal_of(&rest.excess);
             (*start, self.oversized) = (*start + read, Some(rest));
             self.session.last_command.bytes = read;
             self.session.refuse(None, error);

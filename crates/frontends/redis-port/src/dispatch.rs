@@ -5,14 +5,16 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use redis_machine::args::is;
-use redis_machine::{Error, Output, Request, Result, Route, Spec, flag, table};
+use redis_machine::{Commands, Error, Output, Request, Result, Route, Spec, flag, table};
 use serving::lifecycle::{RoundTime, WRITE_DROPPED, count_abandoned_writes};
 use trace_spans::Span;
 
 use crate::batches::propose;
+use crate::client_limits::ClientLimits;
 use crate::delivery::{deliver_messages, fail, flush};
 use crate::meter::{Call, Ending};
 use crate::pipeline::{Step, Transaction, is_subscription, may_write};
+use crate::request_cost::{self, SMALL_COMMAND_BYTES};
 use crate::session::{Blocked, ReadTracking, ReplyMode, Session, Watches};
 use crate::sharded::{self, CROSS_SLOT};
 use crate::slow_log::{as_sent, redacted};
@@ -34,6 +36,7 @@ pub(crate) fn begin(session: &mut Session, args: &[&[u8]], size: usize, is_last:
     if let Some(spec) = session.pipeline.repeatable
         && is(args[0], spec.name)
         && spec.accepts(args.len())
+        && size <= SMALL_COMMAND_BYTES
         && redis_store::admit_command(&session.hub.name, spec, args).is_ok()
     {
         session.hub.feed_monitors(&session.client, session.db, args);
@@ -93,8 +96,10 @@ pub(crate) fn begin(session: &mut Session, args: &[&[u8]], size: usize, is_last:
     {
         return None;
     }
-    enqueue(session, command, args);
-    session.pipeline.repeatable = (!is_last && is_repeatable(session, spec)).then_some(spec);
+    match enqueue(session, command, args) {
+        Ok(()) => session.pipeline.repeatable = (!is_last && is_repeatable(session, spec)).then_some(spec),
+        Err(error) => session.refuse(Some(spec), error),
+    }
     None
 }
 
@@ -215,7 +220,10 @@ fn needs_attention(session: &Session, Admitted { spec, slot }: Admitted) -> bool
                 || session.pipeline.shard.is_some_and(|shard| Some(shard) != shard_of(session, slot))))
 }
 
-fn enqueue(session: &mut Session, Admitted { spec, slot }: Admitted, args: &[&[u8]]) {
+fn enqueue(session: &mut Session, Admitted { spec, slot }: Admitted, args: &[&[u8]]) -> Result {
+    if session.last_command.bytes > SMALL_COMMAND_BYTES {
+        request_cost::reserve(&mut session.pipeline.memory, args, "a Redis request")?;
+    }
     if session.tracking.is_on {
         invalidations::note_keys(session, spec, args);
     }
@@ -226,6 +234,7 @@ fn enqueue(session: &mut Session, Admitted { spec, slot }: Admitted, args: &[&[u
     // A subscription's confirmation is a push, which `CLIENT REPLY` does not withhold.
     let is_muted = session.is_muted && (session.has_dropped_write || !is_subscription(spec));
     session.pipeline.add_step(Step { spec, is_muted, bytes: session.last_command.bytes });
+    Ok(())
 }
 
 fn queue(session: &mut Session, Admitted { spec, slot }: Admitted, args: &[&[u8]]) -> Result {
@@ -252,10 +261,32 @@ fn queue(session: &mut Session, Admitted { spec, slot }: Admitted, args: &[&[u8]
     if slot.is_some_and(|slot| *transaction.slot.get_or_insert(slot) != slot) && session.shards.count() > 1 {
         return Err(CROSS_SLOT);
     }
-    let size = transaction.commands.size() + args.iter().map(|arg| arg.len() + 4).sum::<usize>();
-    session.client.limits.admit_transaction(size)?;
+    // As in Redis, a transaction that will be discarded keeps no more commands.
+    if !transaction.has_failed {
+        if let Err(error) = make_room(transaction, args, &session.client.limits) {
+            *transaction = Transaction { slot: transaction.slot, ..Transaction::default() };
+            return Err(error);
+        }
+        add_to(transaction, spec, args, session.last_command.bytes);
+    }
+    session.reply(|out| {
+        out.status("QUEUED");
+        Ok(())
+    });
+    Ok(())
+}
+
+/// Admits one more command to a transaction.
+fn make_room(transaction: &mut Transaction, args: &[&[u8]], limits: &ClientLimits) -> Result {
+    if transaction.commands.size() + Commands::size_of(args) > limits.request_bytes() {
+        return Err(limits.request_too_large("transaction"));
+    }
+    request_cost::reserve(&mut transaction.memory, args, "a Redis transaction")
+}
+
+fn add_to(transaction: &mut Transaction, spec: &'static Spec, args: &[&[u8]], sent_bytes: usize) {
     transaction.specs.push(spec);
-    transaction.sizes.push(session.last_command.bytes);
+    transaction.sizes.push(sent_bytes);
     if spec.route() == Route::FrontEnd {
         // The machine only leaves a gap for its reply, so no password needs to enter the log.
         if ["acl|", "module|", "sentinel|ckquorum", "sentinel|myid", "client|no-touch"]
@@ -271,11 +302,6 @@ fn queue(session: &mut Session, Admitted { spec, slot }: Admitted, args: &[&[u8]
     } else {
         transaction.commands.push(args);
     }
-    session.reply(|out| {
-        out.status("QUEUED");
-        Ok(())
-    });
-    Ok(())
 }
 
 /// Handles a command that [`begin`] returned.
@@ -317,7 +343,7 @@ pub(crate) async fn finish(session: &mut Session, command: Admitted, args: &[&[u
         _ if session.shards.is_cluster() && sharded::spans_shards(spec) && !is_subscription(spec) => {
             sharded::run(session, spec, args).await;
         }
-        _ => enqueue(session, command, args),
+        _ => enqueue(session, command, args).unwrap_or_else(|error| session.refuse(Some(spec), error)),
     }
     // As in Redis, `CLIENT CACHING` outlasts only `MULTI` and other `CLIENT` commands.
     if session.tracking.next.is_some() && session.transaction.is_none() && !spec.name.starts_with("client|") {
@@ -406,6 +432,7 @@ fn exec(session: &mut Session, spec: &'static Spec, args: &[&[u8]]) {
         return session.refuse(Some(spec), error);
     }
     let (mut cursor, mut queued) = (transaction.commands.cursor(), Vec::new());
+    session.pipeline.queued.reserve(transaction.specs.len() + 1);
     for (spec, bytes) in transaction.specs.iter().zip(&transaction.sizes) {
         cursor.read(&mut queued);
         if session.tracking.is_on {
@@ -426,9 +453,8 @@ fn exec(session: &mut Session, spec: &'static Spec, args: &[&[u8]]) {
     pipeline.shard = Some(shard);
     // WATCH ends a batch, so only the first transaction of one can have watches.
     pipeline.watches = pipeline.watches.max(count);
-    pipeline.commands.push(&[b"multi"]);
-    pipeline.commands.extend(&transaction.commands);
-    pipeline.commands.push(&[b"exec"]);
+    pipeline.commands.push_transaction(&transaction.commands);
+    pipeline.memory.merge(transaction.memory);
     pipeline.deferred = transaction.deferred;
     pipeline.is_sealed |= transaction
         .specs

@@ -47,6 +47,7 @@ mod planted;
 mod recording;
 mod replacement;
 mod reply_elements;
+mod request_cost;
 mod sentinel;
 mod server;
 mod session;

@@ -12,13 +12,23 @@ pub(crate) struct Oversized {
     arguments: usize,
     /// Left of the current argument, with its line break.
     bytes: usize,
-    /// One argument is too long, and not the whole command.
-    pub(crate) has_long_argument: bool,
+    pub(crate) excess: Excess,
+}
+
+/// Which limit a command exceeds.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Excess {
+    /// That of one argument.
+    Argument,
+    /// That of a whole command.
+    Command,
+    /// The member's memory, as the error says.
+    Memory(Error),
 }
 
 impl Oversized {
-    pub(crate) fn new(arguments: usize, has_long_argument: bool) -> Oversized {
-        Oversized { arguments, bytes: 0, has_long_argument }
+    pub(crate) fn new(arguments: usize, excess: Excess) -> Oversized {
+        Oversized { arguments, bytes: 0, excess }
     }
 
     pub(crate) fn is_complete(&self) -> bool {
@@ -59,13 +69,13 @@ mod tests {
         let (rest, next) = (b"$5\r\n$1\r\nx\r\n$0\r\n\r\n$2\r\nab\r\n", b"PING\r\n");
         let input = [&rest[..], next].concat();
         for step in 1..input.len() {
-            let mut command = Oversized::new(3, false);
+            let mut command = Oversized::new(3, Excess::Command);
             let mut start = 0;
             for end in (0..input.len()).step_by(step).chain([input.len()]) {
                 start += command.skip(&input[start..end]).unwrap();
             }
             assert_eq!((command.is_complete(), start), (true, rest.len()));
         }
-        assert!(Oversized::new(1, false).skip(b"PING\r\n").is_err());
+        assert!(Oversized::new(1, Excess::Command).skip(b"PING\r\n").is_err());
     }
 }

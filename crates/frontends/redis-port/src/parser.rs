@@ -6,7 +6,8 @@ use redis_machine::args::is;
 use redis_machine::limits::COMMAND_BYTES_MAX;
 use redis_machine::{Error, Result, parse_i64, split_words};
 
-use crate::oversized::Oversized;
+use crate::oversized::{Excess, Oversized};
+use crate::request_cost::{SMALL_COMMAND_BYTES, check_announced};
 
 /// Redis takes a longer argument for a broken request.
 const ARGUMENT_BYTES_MAX: usize = 512 << 20;
@@ -14,14 +15,14 @@ const ARGUMENT_BYTES_MAX: usize = 512 << 20;
 /// The longest inline command or header line.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
-/// What a client may send. Lengths are checked when they are announced, and memory is taken only for bytes that have arrived.
+/// What a client may send. Lengths are checked when they are announced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limits {
     /// A command of up to [`COMMAND_BYTES_MAX`].
     Normal,
     /// A command of up to this size.
     UpTo(usize),
-    /// What a keyspace's settings allow.
+    /// What a keyspace's settings and the member's memory allow.
     Set {
         /// For a whole command.
         command_bytes: usize,
@@ -60,10 +61,10 @@ pub struct Parser {
     /// How many of its arguments are still to come.
     missing: usize,
     spans: Vec<Range<usize>>,
-    /// The last error was that the command exceeds its limit.
-    is_oversized: bool,
-    /// It was one argument that did.
-    has_long_argument: bool,
+    /// Where the argument that is arriving ends, once its length is known.
+    announced_len: usize,
+    /// Set if the last error was that the command exceeds a limit.
+    excess: Option<Excess>,
 }
 
 impl Parser {
@@ -96,12 +97,14 @@ impl Parser {
     /// After an error that only the size of a command has caused: how many of its bytes were read, and its rest. The parser then
     /// expects the next command.
     pub(crate) fn take_oversized(&mut self) -> Option<(usize, Oversized)> {
-        std::mem::take(&mut self.is_oversized).then(|| {
-            (
-                std::mem::take(&mut self.offset),
-                Oversized::new(std::mem::take(&mut self.missing), self.has_long_argument),
-            )
-        })
+        let excess = self.excess.take()?;
+        self.announced_len = 0;
+        Some((std::mem::take(&mut self.offset), Oversized::new(std::mem::take(&mut self.missing), excess)))
+    }
+
+    /// How long the incomplete command is at least, by the lengths that it has announced; 0 if that is not known.
+    pub(crate) fn announced_len(&self) -> usize {
+        self.announced_len
     }
 
     /// The memory for the places of a command's arguments.
@@ -157,26 +160,45 @@ impl Parser {
             return Err(protocol_error(format_args!("expected '$', got '{}'", char::from(rest[0]))));
         };
         let len = parse_i64(digits).and_then(|len| usize::try_from(len).ok());
-        let bytes_max = limits.command_bytes();
-        let len_max =
-            if let Limits::Set { argument_bytes, .. } = limits { argument_bytes } else { bytes_max };
-        self.has_long_argument = len.is_some_and(|len| len > len_max && len <= bytes_max);
-        // The slack lets a value of exactly the limit through, with its command and key.
-        let fits =
-            |len: &usize| *len <= len_max.min(bytes_max) && self.offset + len <= bytes_max + LINE_BYTES_MAX;
-        self.is_oversized = limits != Limits::Unauthenticated
-            && len.is_some_and(|len| len <= ARGUMENT_BYTES_MAX && !fits(&len));
-        let len = len.filter(fits).ok_or_else(|| protocol_error("invalid bulk length"))?;
+        let invalid = || protocol_error("invalid bulk length");
+        let len = len.ok_or_else(invalid)?;
+        if let Some(excess) = self.excess_with(len, limits) {
+            let can_be_skipped = limits != Limits::Unauthenticated && len <= ARGUMENT_BYTES_MAX;
+            self.excess = can_be_skipped.then_some(excess);
+            return Err(invalid());
+        }
         if limits == Limits::Unauthenticated && len > 16 << 10 {
             return Err(protocol_error("unauthenticated bulk length"));
         }
         let start = self.offset + line.len() + 2;
         let has_arrived = input.len() >= start + len + 2;
+        self.announced_len = if has_arrived { 0 } else { start + len + 2 };
         if has_arrived {
             self.spans.push(start..start + len);
             (self.offset, self.missing) = (start + len + 2, self.missing - 1);
         }
         Ok(has_arrived)
+    }
+
+    /// The limit that the command exceeds if its next argument has `len` bytes. It is asked again after each read, so a command is also
+    /// refused if others take the memory while it arrives.
+    fn excess_with(&self, len: usize, limits: Limits) -> Option<Excess> {
+        let bytes_max = limits.command_bytes();
+        if len > bytes_max {
+            return Some(Excess::Command);
+        }
+        if matches!(limits, Limits::Set { argument_bytes, .. } if len > argument_bytes) {
+            return Some(Excess::Argument);
+        }
+        let command_len = self.offset + len;
+        // The slack lets a value of exactly the limit through, with its command and key.
+        if command_len > bytes_max + LINE_BYTES_MAX {
+            return Some(Excess::Command);
+        }
+        if command_len <= SMALL_COMMAND_BYTES || !matches!(limits, Limits::Set { .. }) {
+            return None;
+        }
+        check_announced(command_len, self.spans.len()).err().map(Excess::Memory)
     }
 
     fn parse_inline(&mut self, input: &mut [u8]) -> Result<Option<usize>> {
@@ -268,6 +290,16 @@ mod tests {
                 });
                 assert_eq!(whole, commands(&input, limits), "{len}");
             }
+        }
+    }
+
+    #[test]
+    fn an_incomplete_command_tells_the_length_that_it_has_announced() {
+        let whole = b"*2\r\n$4\r\necho\r\n$5\r\nhello\r\n";
+        let mut parser = Parser::default();
+        for (arrived, announced) in [(4, 0), (10, 14), (15, 0), (20, whole.len()), (whole.len(), 0)] {
+            parser.parse(&mut whole[..arrived].to_vec(), Limits::Normal).unwrap();
+            assert_eq!(parser.announced_len(), announced, "after {arrived} bytes");
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use budget::memory::Reservation;
 use bytes::Bytes;
 use redis_machine::{Commands, Route, ScriptReads, Spec, flag};
 use redis_store::Mode;
@@ -51,6 +52,8 @@ pub(crate) struct Pipeline {
     pub(crate) is_sealed: bool,
     /// The command of the last step, if the checks that it has passed hold for the same command with any other arguments.
     pub(crate) repeatable: Option<&'static Spec>,
+    /// For its large commands and its transactions.
+    pub(crate) memory: Reservation,
 }
 
 /// How a tracking client's pipeline uses keys. Steps are counted from 1.
@@ -180,4 +183,6 @@ pub(crate) struct Transaction {
     pub(crate) slot: Option<usize>,
     /// A command was refused, so `EXEC` will be.
     pub(crate) has_failed: bool,
+    /// For all that it will take, up to its reply.
+    pub(crate) memory: Reservation,
 }

@@ -69,15 +69,19 @@ pub(crate) fn as_sent<'a>(spec: &Spec, logged: &[&'a [u8]]) -> Vec<&'a [u8]> {
 
 /// A command's arguments for the slow log.
 pub(crate) fn abbreviated(args: &[&[u8]]) -> Vec<Vec<u8>> {
+    abbreviated_of(args, args.len())
+}
+
+/// The same for a command of `count` arguments, given at least those that are shown.
+fn abbreviated_of(args: &[&[u8]], count: usize) -> Vec<Vec<u8>> {
     let shorten = |arg: &[u8]| match arg.len().checked_sub(LOGGED_BYTES_MAX) {
         Some(more @ 1..) => {
             [&arg[..LOGGED_BYTES_MAX], format!("... ({more} more bytes)").as_bytes()].concat()
         }
         _ => arg.to_vec(),
     };
-    let shown = if args.len() > LOGGED_ARGUMENTS_MAX { LOGGED_ARGUMENTS_MAX - 1 } else { args.len() };
-    let summary =
-        (shown < args.len()).then(|| format!("... ({} more arguments)", args.len() - shown).into_bytes());
+    let shown = if count > LOGGED_ARGUMENTS_MAX { LOGGED_ARGUMENTS_MAX - 1 } else { count };
+    let summary = (shown < count).then(|| format!("... ({} more arguments)", count - shown).into_bytes());
     redacted(&args[..shown]).into_iter().map(shorten).chain(summary).collect()
 }
 
@@ -89,15 +93,14 @@ pub(crate) fn entries_of(commands: &Commands, queued: &[Step]) -> Vec<Vec<Vec<u8
     let mut cursor = commands.cursor();
     let mut args = Vec::new();
     let mut entries = Vec::new();
-    let mut transaction = None::<Vec<Vec<Vec<u8>>>>;
+    let mut transaction = None::<Queued>;
     while cursor.read(&mut args) {
         if is(args[0], "multi") {
-            transaction = Some(Vec::new());
-        } else if let Some(mut queued) = transaction.take_if(|_| is(args[0], "exec")) {
-            entries.push(if queued.len() == 1 { queued.remove(0) } else { summary(&queued) });
-        } else if let Some(transaction) = &mut transaction {
-            transaction
-                .push(abbreviated(&specs.next().map_or_else(|| args.clone(), |spec| as_sent(spec, &args))));
+            transaction = Some(Queued::default());
+        } else if let Some(queued) = transaction.take_if(|_| is(args[0], "exec")) {
+            entries.push(queued.into_entry());
+        } else if let Some(queued) = &mut transaction {
+            queued.add(specs.next(), &args);
         } else {
             entries.push(abbreviated(&args));
         }
@@ -105,9 +108,29 @@ pub(crate) fn entries_of(commands: &Commands, queued: &[Step]) -> Vec<Vec<Vec<u8
     entries
 }
 
-fn summary(queued: &[Vec<Vec<u8>>]) -> Vec<Vec<u8>> {
-    let lines = Vec::from_iter(queued.iter().map(|command| command.join(&b' ')));
-    abbreviated(&Vec::from_iter([&b"exec"[..]].into_iter().chain(lines.iter().map(Vec::as_slice))))
+/// A transaction's commands. Only those that its entry can show are kept, since there may be millions.
+#[derive(Default)]
+struct Queued {
+    first: Vec<Vec<Vec<u8>>>,
+    count: usize,
+}
+
+impl Queued {
+    fn add(&mut self, spec: Option<&Spec>, args: &[&[u8]]) {
+        self.count += 1;
+        if self.first.len() < LOGGED_ARGUMENTS_MAX {
+            self.first.push(abbreviated(&spec.map_or_else(|| args.to_vec(), |spec| as_sent(spec, args))));
+        }
+    }
+
+    fn into_entry(mut self) -> Vec<Vec<u8>> {
+        if self.count == 1 {
+            return self.first.remove(0);
+        }
+        let lines = Vec::from_iter(self.first.iter().map(|command| command.join(&b' ')));
+        let args = Vec::from_iter([&b"exec"[..]].into_iter().chain(lines.iter().map(Vec::as_slice)));
+        abbreviated_of(&args, 1 + self.count)
+    }
 }
 
 #[cfg(test)]
@@ -128,6 +151,15 @@ mod tests {
         let entries = entries_of(&commands, &["set", "acl|setuser", "exec", "keys", "exec"].map(step));
         let shown = entries.into_iter().map(|entry| String::from_utf8(entry.join(&b',')).unwrap());
         assert_eq!(Vec::from_iter(shown), ["GET,a", "exec,SET a 1,acl setuser", "KEYS,*", "GET,b"]);
+    }
+
+    #[test]
+    fn a_long_transaction_shows_its_first_commands_and_counts_the_others() {
+        let mut queued = Queued::default();
+        (0..1_000).for_each(|_| queued.add(None, &[b"incr", b"n"]));
+        assert_eq!(queued.first.len(), LOGGED_ARGUMENTS_MAX);
+        let entry = queued.into_entry();
+        assert_eq!(entry[LOGGED_ARGUMENTS_MAX - 2..], [&b"incr n"[..], b"... (970 more arguments)"]);
     }
 
     #[test]

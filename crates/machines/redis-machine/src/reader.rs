@@ -46,6 +46,7 @@ struct Shared {
     waiting: Mutex<Vec<Waker>>,
     reports_changes: AtomicBool,
     used_memory: AtomicU64,
+    buffered_part_bytes: AtomicU64,
     changes: AtomicU64,
     sequence: AtomicU64,
     has_flagged_programs: AtomicBool,
@@ -91,6 +92,12 @@ impl Reader {
         self.0.used_memory.load(Ordering::Relaxed)
     }
 
+    /// What the parts of large requests take besides [`used_memory`](Self::used_memory).
+    #[inline]
+    pub fn buffered_part_bytes(&self) -> u64 {
+        self.0.buffered_part_bytes.load(Ordering::Relaxed)
+    }
+
     /// [`Counters::changes`] as of the last entry. It does not wait.
     pub fn changes(&self) -> u64 {
         self.0.changes.load(Ordering::Relaxed)
@@ -131,6 +138,7 @@ impl Reader {
         self.0.maxmemory.store(state.settings.memory_max, Ordering::Relaxed);
         self.0.changes.store(state.counters.changes, Ordering::Relaxed);
         self.0.used_memory.store(state.used_memory(), Ordering::Relaxed);
+        self.0.buffered_part_bytes.store(state.buffered_part_bytes(), Ordering::Relaxed);
     }
 
     pub(crate) fn reports_changes(&self) -> bool {

@@ -104,12 +104,14 @@ impl State {
     /// The estimate that `maxmemory` and the quota limit.
     pub(crate) fn used_memory(&self) -> u64 {
         let keys = self.databases.sizes().in_version(self.version());
-        BASE_SIZE
-            + keys
-            + self.scripts.size()
-            + self.libraries_size
-            + self.clients.size()
-            + self.uploads.size()
+        let parts = self.uploads.size() - self.buffered_part_bytes();
+        BASE_SIZE + keys + self.scripts.size() + self.libraries_size + self.clients.size() + parts
+    }
+
+    /// The parts of large requests that [`used_memory`](Self::used_memory) leaves out. Each member counts them among its buffers.
+    #[inline]
+    pub(crate) fn buffered_part_bytes(&self) -> u64 {
+        if self.version().has(Feature::BufferedParts) { self.uploads.size() } else { 0 }
     }
 
     pub(crate) fn is_over_maxmemory(&self) -> bool {

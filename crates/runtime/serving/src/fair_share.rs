@@ -8,7 +8,7 @@
 use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 
 use crate::admission::Intake;
 
@@ -20,6 +20,9 @@ const BYTES_PER_COMMAND: usize = 1 << 10;
 
 /// With this much input, a connection has a large request or a long pipeline.
 pub(crate) const LARGE_INPUT_BYTES: usize = 4 << 10;
+
+/// Reading a large request costs about a quarter of running it. With fewer places, the connections of clients that have left pile up.
+const READING_AHEAD_MAX: usize = 4;
 
 /// Threads beyond this number share their accounts.
 const ACCOUNTS: usize = 32;
@@ -50,7 +53,16 @@ struct Account {
     /// Large requests pass it before the queue.
     large: Intake,
     /// Those among them that read ahead pass it before the queue.
-    reading_ahead: Mutex<()>,
+    reading_ahead: ReadingAhead,
+}
+
+#[derive(Debug)]
+struct ReadingAhead(Semaphore);
+
+impl Default for ReadingAhead {
+    fn default() -> ReadingAhead {
+        ReadingAhead(Semaphore::new(READING_AHEAD_MAX))
+    }
 }
 
 impl FairShare {
@@ -96,15 +108,24 @@ impl FairShare {
     /// The same for a request that may take a whole share. Few of those make a long queue, so the newest goes first while their clients
     /// give up. Dropping the future means that this client has.
     pub(crate) async fn turn_of_large(&self) {
-        let ticket = self.account().large.enter().await;
-        self.turn().await;
+        // While clients give up, only one large request at a time stands in the queue. Otherwise the crowd would wait there, in the
+        // order of arrival and ahead of every short request.
+        let mut has_had_turn = false;
+        let turn = async {
+            self.turn().await;
+            has_had_turn = true;
+        };
+        let ticket = self.account().large.enter_after(turn).await;
+        if !has_had_turn {
+            self.turn().await;
+        }
         ticket.finish(());
     }
 
-    /// The same for a waiting request that reads ahead, to see whether its client has left. That can cost as much as running it, so only
-    /// one such request is in the queue at a time, and the requests that are to run keep every second turn.
+    /// The same for a waiting request that reads ahead, to see whether its client has left. Only a few such requests are in the queue at a
+    /// time, so that those that are to run keep about half of the thread.
     pub(crate) async fn turn_to_read_ahead(&self) {
-        let _only = self.account().reading_ahead.lock().await;
+        let _place = self.account().reading_ahead.0.acquire().await;
         self.turn().await;
     }
 

@@ -5,6 +5,7 @@ use std::mem::discriminant;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Duration, Instant};
 
+use budget::memory::Buffer;
 use bytes::Bytes;
 use node::{Binding, Extent, Source};
 use redis_machine::args::is;
@@ -58,11 +59,13 @@ pub(crate) struct RedisBinding {
     cleanup_at: Option<Time>,
     /// The hold as it was last renewed, and when this replica applied that.
     renewal: Option<(HoldStatus, Time)>,
+    /// Counts the parts of large requests that wait in the machine.
+    parts: Buffer,
 }
 
 impl RedisBinding {
     pub(crate) fn new(shard: usize, listeners: Listeners) -> RedisBinding {
-        RedisBinding { shard, listeners, cleanup_at: None, renewal: None }
+        RedisBinding { shard, listeners, ..RedisBinding::default() }
     }
 }
 
@@ -164,6 +167,7 @@ impl Binding for RedisBinding {
     }
 
     fn maintain(&mut self, machine: &mut Machine, now: Time) -> Result<(), Fatal> {
+        self.parts.set(machine.as_reader().buffered_part_bytes() as usize);
         let mut took = Duration::ZERO;
         if self.cleanup_at.take_if(|due| *due <= now).is_some() {
             let started = Instant::now();

@@ -75,6 +75,12 @@ impl Protocol for Binary {
         true
     }
 
+    fn missing_bytes(&self, input: &[u8]) -> usize {
+        const BODY_LEN_AT: usize = 8;
+        let body_len = input.get(BODY_LEN_AT..HEADER_LEN).map(|mut rest| rest.get_u32() as usize);
+        body_len.map_or(0, |body_len| (HEADER_LEN + body_len).saturating_sub(input.len()))
+    }
+
     #[inline]
     fn lone_get<'i>(&self, input: &'i [u8]) -> Option<LoneGet<'i, Format>> {
         let (mut header, key) = input.split_at_checked(HEADER_LEN)?;

@@ -86,6 +86,10 @@ impl Protocol for Text {
         true
     }
 
+    fn missing_bytes(&self, input: &[u8]) -> usize {
+        self.upload.as_ref().map_or(0, |upload| (upload.len + 2).saturating_sub(input.len()))
+    }
+
     #[inline]
     fn lone_get<'i>(&self, input: &'i [u8]) -> Option<LoneGet<'i, Format>> {
         let (key, with_cas) = match input {

@@ -5,7 +5,8 @@
 //!     └── its client leaves, or sends nothing more ──▶ dropped; nothing has run
 //! ```
 //!
-//! The unit is a step of a batch. Parts are state: they count as used memory, and each is a record of a snapshot.
+//! The unit is a step of a batch. Parts are state, and each is a record of a snapshot. From `Feature::BufferedParts` on, they do not
+//! count as used memory.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +19,7 @@ use crate::error::{self, Error};
 use crate::limits::{COMMAND_BYTES_MAX, ENTRY_BYTES_MAX};
 use crate::long_script::is_script_call;
 use crate::request::{Batch, ClientId, Commands, Cursor, Outcome, Refusal};
+use crate::state::State;
 
 /// Parts are dropped if none has followed for this long. It is longer than a proposal may take.
 const KEPT_MS: i64 = 60_000;
@@ -213,8 +215,7 @@ pub(crate) fn apply_part(cx: &mut Context<'_>, part: &Part, outcome: &mut Outcom
         cx.state.uploads.discard(part.client);
     }
     let len = cx.state.uploads.len_of(part.client, part.upload);
-    // A cache makes room as the parts arrive, so only a step that can never fit is refused at once.
-    let fits = part.step_len <= cx.state.hard_limit() && cx.state.fits_hard_limit(part.bytes.len() as u64);
+    let fits = fits(cx.state, part);
     if len == part.offset && fits {
         // A copy, which does not hold on to the whole entry.
         let bytes = Bytes::copy_from_slice(&part.bytes);
@@ -228,6 +229,16 @@ pub(crate) fn apply_part(cx: &mut Context<'_>, part: &Part, outcome: &mut Outcom
         cx.state.uploads.discard(part.client);
         outcome.replies = if fits { INTERRUPTED } else { NO_ROOM }.0.as_bytes().to_vec();
     }
+}
+
+/// Whether the data would stay within the hard limit if every waiting step stored all its bytes. A step that can never fit is refused
+/// at its first part.
+fn fits(state: &State, part: &Part) -> bool {
+    let parts_bytes = state.buffered_part_bytes() + part.bytes.len() as u64;
+    // A cache makes room once the step has run, so only the parts themselves must fit.
+    let evicts_later = state.version().has(Feature::BufferedParts) && state.is_cache();
+    let data_bytes = if evicts_later { 0 } else { state.used_memory() };
+    part.step_len.max(data_bytes + parts_bytes) <= state.hard_limit()
 }
 
 /// Takes the parts out of the state. `None` if some are missing.

@@ -18,7 +18,7 @@ fn a_step_runs_once_when_all_its_parts_are_there_even_on_a_restored_replica() {
         assert_eq!(replica.restored().digest(), replica.digest());
         replica = replica.restored();
     }
-    assert_eq!(replica.used_memory(), empty + step().len() as u64);
+    assert_eq!((replica.used_memory(), buffered_bytes(&replica)), (empty, step().len() as u64));
     assert_eq!(replica.run("exists runs"), ":0");
     assert_eq!(text(&assemble(&mut replica, 7).replies), "*2 :1 +OK");
     assert!(assemble(&mut replica, 7).ends.is_empty());
@@ -42,11 +42,10 @@ fn a_late_part_of_an_earlier_attempt_is_never_mixed_in() {
 fn the_parts_of_a_client_that_leaves_or_falls_silent_are_freed() {
     for (wait_ms, end) in [(0, Request::Disconnect(client(1, 1))), (60_001, Request::Tick)] {
         let mut replica = Replica::new();
-        let empty = replica.used_memory();
         parts(7).iter().for_each(|part| drop(replica.apply(part)));
         replica.now_ms += wait_ms;
         replica.apply(&end);
-        assert_eq!(replica.used_memory(), empty);
+        assert_eq!(buffered_bytes(&replica), 0);
         assert!(assemble(&mut replica, 7).ends.is_empty());
     }
 }
@@ -56,6 +55,34 @@ fn a_step_that_can_never_fit_is_refused_at_its_first_part() {
     let Request::Part(first) = parts(7).remove(0) else { unreachable!() };
     let part = Request::Part(Part { step_len: 1 << 30, quota_bytes: 1 << 20, ..first });
     assert!(text(&Replica::new().apply(&part).replies).starts_with("OOM"));
+}
+
+#[test]
+fn from_version_8_on_parts_take_no_room_from_other_writes_but_are_still_bounded() {
+    const QUOTA_BYTES: u64 = 1 << 20;
+    let part = |offset, len| {
+        let bytes = Bytes::from(vec![0; len]);
+        let step_len = 17 << 20;
+        Request::Part(Part {
+            client: client(1, 1),
+            upload: 7,
+            offset,
+            step_len,
+            bytes,
+            quota_bytes: QUOTA_BYTES,
+        })
+    };
+    for (version, reply) in [(7, "-OOM"), (8, "+OK")] {
+        let mut replica = Replica::at(Version(version));
+        assert_eq!(replica.apply(&part(0, 2 << 20)).replies, b"");
+        let set =
+            Request::Batch(Batch { quota_bytes: QUOTA_BYTES, ..lines(client(1, 2), "set small value") });
+        assert!(text(&replica.apply(&set).replies).starts_with(reply), "version {version}");
+        assert!(
+            text(&replica.apply(&part(2 << 20, 15 << 20)).replies).starts_with("OOM"),
+            "version {version}"
+        );
+    }
 }
 
 #[test]
@@ -91,6 +118,10 @@ fn parts_and_the_limits_on_clients_exist_from_version_7_on() {
     assert_eq!(new.run_batch(batch(client(1, 1), &[raise])), "+OK");
     let limits = new.restored().run("config get client-output-buffer-limit");
     assert!(limits.ends_with("normal 0 0 0 slave 268435456 0 0 pubsub 1073741824 67108864 60"), "{limits}");
+}
+
+fn buffered_bytes(replica: &Replica) -> u64 {
+    replica.reader().buffered_part_bytes()
 }
 
 fn step() -> Vec<u8> {

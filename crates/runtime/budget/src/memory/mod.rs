@@ -10,6 +10,7 @@
 mod accounts;
 mod buffers;
 mod caches;
+mod reservations;
 mod resident;
 mod views;
 
@@ -20,6 +21,7 @@ use std::time::Duration;
 pub use accounts::{Account, Allowance, admit_write, evicting_keyspaces, hear, keyspace_bytes, shortages};
 pub use buffers::{Buffer, admit_buffer, buffer_bytes_max, counted, refuse_buffer};
 pub use caches::{Cache, CacheShare};
+pub use reservations::{Reservation, check_reservation};
 use resident::Resident;
 pub use resident::{Footprint, footprint, note_loading, set_fragmented_bytes};
 pub use views::{Churn, Revoked, View, ViewOwner};
@@ -74,10 +76,10 @@ pub fn measure() -> Vec<Allowance> {
     resident.publish(used);
     views::bound(resident, footprint().overhead_bytes());
     caches::divide(cache_pool_bytes());
-    buffers::set_capacity(
-        pool_bytes(limit) - used.min(keyspace_bytes_max(limit)),
-        resident.headroom(BUFFERS_STOP_PERCENT),
-    );
+    let buffer_pool_bytes = pool_bytes(limit) - used.min(keyspace_bytes_max(limit));
+    let headroom = resident.headroom(BUFFERS_STOP_PERCENT);
+    buffers::set_capacity(buffer_pool_bytes, headroom);
+    reservations::set_room(buffer_pool_bytes, headroom);
     allowances
 }
 

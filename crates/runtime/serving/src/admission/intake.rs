@@ -54,6 +54,11 @@ pub struct Ticket<'a> {
 impl Intake {
     /// Returns when a new request may begin. Cancel safe.
     pub async fn enter(&self) -> Ticket<'_> {
+        self.enter_after(tokio::task::yield_now()).await
+    }
+
+    /// The same, but a request that needs a turn keeps it until `pause` has ended.
+    pub(crate) async fn enter_after(&self, pause: impl Future<Output = ()>) -> Ticket<'_> {
         let since = self.clock.now();
         let queued = lock(&self.state).arrive(since);
         let place = queued.as_ref().map(|(place, _)| *place);
@@ -61,7 +66,7 @@ impl Intake {
         if let Some((place, turn)) = queued {
             reached!("a service's new work waits for the threads");
             turn.await.ok();
-            tokio::task::yield_now().await;
+            pause.await;
             lock(&self.state).end_turn(self.clock.now(), place);
         }
         ticket

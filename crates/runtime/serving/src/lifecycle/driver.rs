@@ -42,6 +42,13 @@ use crate::{FairShare, Peer, Stream};
 /// The least room for one read, unless the port chooses another.
 const READ_BYTES: usize = 16 << 10;
 
+/// The input has room for at most this many times what has arrived of a large request. So a mere announcement takes no memory, and
+/// growing copies only a small part of the request.
+const GROWTH_MAX: usize = 64;
+
+/// How much of one request is read in one turn. If each read needed a turn, a crowd's large requests would advance together, and all be late.
+const TURN_BYTES: usize = 1 << 20;
+
 /// One client's connection to a port that has a wire protocol of its own.
 pub struct ConnectionDriver<'a> {
     socket: WatchedSocket,
@@ -50,6 +57,10 @@ pub struct ConnectionDriver<'a> {
     /// The size of the input's allocation. Its own `capacity` leaves out what has been split off.
     input_capacity: usize,
     read_bytes: usize,
+    /// What the request that is arriving still lacks, as far as the port knows.
+    missing_bytes: usize,
+    /// How much more of that request may be read before it needs another turn.
+    turn_bytes: usize,
     /// The latest reading of the clock. It is later than all of `input`, unless that is stale.
     round: RoundTime,
     /// The socket has just returned the input, so it has timed it and has checked for a pause.
@@ -93,6 +104,8 @@ impl<'a> ConnectionDriver<'a> {
             input: input.into(),
             input_capacity: input.len(),
             read_bytes: READ_BYTES,
+            missing_bytes: 0,
+            turn_bytes: 0,
             round: RoundTime::now(),
             is_fresh: false,
             has_ended: false,
@@ -157,8 +170,7 @@ impl<'a> ConnectionDriver<'a> {
         if !self.socket.read_ahead.is_empty() {
             return Poll::Ready(Ok(self.take_read_ahead()));
         }
-        self.input.reserve(self.read_bytes);
-        self.note_capacity();
+        self.make_room();
         let (mut count, time) = ready!(poll_round(&mut self.socket.stream, &mut self.input, cx))?;
         self.round = time;
         self.is_fresh = true;
@@ -175,7 +187,45 @@ impl<'a> ConnectionDriver<'a> {
                 self.note_capacity();
             }
         }
+        self.missing_bytes = self.missing_bytes.saturating_sub(count);
+        self.turn_bytes = self.turn_bytes.saturating_sub(count);
         Poll::Ready(Ok(count))
+    }
+
+    /// Call it after each round with what the incomplete request still lacks, or 0 if there is none or that is not known. A large
+    /// request is then read straight to its place, and keeps its turn.
+    #[inline]
+    pub fn expect(&mut self, missing_bytes: usize) {
+        self.missing_bytes = missing_bytes;
+        // A round that has run a request has used its turn.
+        if missing_bytes == 0 || self.socket.has_waited {
+            self.turn_bytes = 0;
+        }
+    }
+
+    #[inline]
+    fn make_room(&mut self) {
+        if !self.is_large_arriving() {
+            self.input.reserve(self.read_bytes);
+        } else if self.unfilled_bytes() < self.room_for_missing() {
+            // With room for what follows the announced bytes, such as options.
+            self.input.reserve(self.room_for_missing() + self.read_bytes);
+        }
+        self.note_capacity();
+    }
+
+    #[inline]
+    fn is_large_arriving(&self) -> bool {
+        self.missing_bytes > 0 && self.input.len() + self.missing_bytes > self.read_bytes
+    }
+
+    fn room_for_missing(&self) -> usize {
+        self.missing_bytes.min(self.read_bytes.max(GROWTH_MAX * self.input.len()))
+    }
+
+    #[inline]
+    fn unfilled_bytes(&self) -> usize {
+        self.input.capacity() - self.input.len()
     }
 
     /// Returns when the input may be run. Call it before each round of parsing. `has_pending` says that the port has work besides the input.
@@ -187,11 +237,14 @@ impl<'a> ConnectionDriver<'a> {
         if self.input.is_empty() && !has_pending {
             return;
         }
-        if let Some(share) = self.share
-            && share.is_spent()
-        {
-            Box::pin(self.socket.take_turn(share, self.input.len())).await;
-            is_fresh = false;
+        if self.turn_bytes == 0 {
+            if let Some(share) = self.share
+                && share.is_spent()
+            {
+                Box::pin(self.take_turn(share)).await;
+                is_fresh = false;
+            }
+            self.turn_bytes = TURN_BYTES;
         }
         if !is_fresh {
             if !self.socket.read_ahead.is_empty() {
@@ -199,6 +252,13 @@ impl<'a> ConnectionDriver<'a> {
             }
             self.resume_round().await;
         }
+    }
+
+    async fn take_turn(&mut self, share: &FairShare) {
+        // First, since the wait may read on into the input (InputInOrder).
+        self.take_read_ahead();
+        self.socket.take_turn(share, &mut self.input).await;
+        self.note_capacity();
     }
 
     /// Call it after a wait within a round, before the round's other requests run. Returns [`has_left`](Self::has_left).
@@ -321,7 +381,10 @@ impl ConnectionDriver<'_> {
     /// Counts the connection's buffers. Returns whether they exceed its share of the member's memory.
     #[inline]
     pub fn hold(&mut self, other_bytes: usize) -> bool {
-        self.held.set(self.input_capacity + other_bytes);
+        // The room ahead of a large request has not been touched, so it is not resident yet.
+        let is_filling = self.is_large_arriving() || self.input.len() > self.read_bytes;
+        let untouched = if is_filling { self.unfilled_bytes() } else { 0 };
+        self.held.set(self.input_capacity.saturating_sub(untouched) + other_bytes);
         self.held.is_over_share()
     }
 
@@ -348,9 +411,9 @@ impl ConnectionDriver<'_> {
 
     /// Gives back the room that earlier requests have needed.
     pub fn shrink_input(&mut self) {
-        let needed = self.input.len() + self.read_bytes;
+        let needed = self.input.len() + self.room_for_missing() + self.read_bytes;
         // A large request that is still arriving keeps the room that it has grown into, or each read would copy it.
-        self.shrink_input_to(if self.input.len() < self.read_bytes { needed } else { 2 * needed });
+        self.shrink_input_to(if needed < 2 * self.read_bytes { needed } else { 2 * needed });
     }
 
     fn shrink_input_to(&mut self, capacity: usize) {

@@ -5,6 +5,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use bytes::BytesMut;
 use futures_util::FutureExt;
 use tokio::io::AsyncReadExt;
 use tokio::task::unconstrained;
@@ -193,28 +194,29 @@ impl WatchedSocket {
         self.has_given_up |= has_ended;
     }
 
-    /// Waits for a turn on a thread whose `share` is spent, with `waiting_bytes` of input. The wait of a large request also ends if its
-    /// client closes.
-    pub(super) async fn take_turn(&mut self, share: &FairShare, waiting_bytes: usize) {
-        if waiting_bytes < LARGE_INPUT_BYTES || self.has_given_up || self.has_closed_at_once {
+    /// Waits for a turn on a thread whose `share` is spent. The wait of a large request also ends if its client closes, and what is read in
+    /// search of that joins `input`.
+    pub(super) async fn take_turn(&mut self, share: &FairShare, input: &mut BytesMut) {
+        if input.len() < LARGE_INPUT_BYTES || self.has_given_up || self.has_closed_at_once {
             return share.turn().await;
         }
         tokio::select! {
             biased;
             () = Box::pin(share.turn_of_large()) => {}
-            () = Box::pin(self.closed_during_turn(share)) => {}
+            () = Box::pin(self.closed_during_turn(share, input)) => {}
         }
     }
 
     /// Returns if the client has closed its side, but not before a wait as long as a silence.
-    async fn closed_during_turn(&mut self, share: &FairShare) {
+    async fn closed_during_turn(&mut self, share: &FairShare, input: &mut BytesMut) {
         let silence = SILENT_CHECKS_MIN * CHECK_INTERVAL;
         let long_at = Instant::now() + silence;
         sleep(CHECK_INTERVAL).await;
         let mut was_silent = false;
         let mut has_had_turn = false;
-        while self.read_ahead.len() < READ_AHEAD_BYTES {
-            match timeout(silence, self.read_ahead()).await {
+        let len_max = input.len() + READ_AHEAD_BYTES;
+        while input.len() < len_max {
+            match timeout(silence, self.stream.read_buf(input)).await.map(|read| read.unwrap_or(0)) {
                 Err(_) => was_silent = true,
                 Ok(0) if was_silent => {
                     self.has_given_up = true;
@@ -229,6 +231,8 @@ impl WatchedSocket {
                     was_silent = false;
                     if !std::mem::replace(&mut has_had_turn, true) {
                         share.turn_to_read_ahead().await;
+                        // At once, since most of these bytes are read only to be dropped, and growing would copy them.
+                        input.reserve(len_max.saturating_sub(input.len()));
                     }
                     share.spend_on_read(bytes);
                 }

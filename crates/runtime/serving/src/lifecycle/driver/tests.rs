@@ -109,6 +109,41 @@ async fn input_that_arrives_during_a_wait_follows_in_order_with_a_later_time_eve
 }
 
 #[sim_test::test]
+async fn an_announced_request_is_read_to_its_place_in_one_turn() {
+    const LEN: usize = 500_000;
+    let (tasks, share) = (Tasks::default(), FairShare::default());
+    let (stream, mut client) = duplex(64 << 10);
+    let mut driver = drive(Box::new(stream), &[0; READ_BYTES], &tasks).with_share(&share);
+    let receive = async {
+        driver.begin_round(false).await;
+        let mut places = Vec::new();
+        while driver.input().len() < LEN {
+            driver.expect(LEN - driver.input().len());
+            driver.shrink_input();
+            driver.read().await.unwrap();
+            places.push(driver.input().as_ptr().addr());
+            share.spend(1_000, 0);
+            assert!(driver.begin_round(false).now_or_never().is_some());
+        }
+        assert!(places.len() > 1 && places.iter().all(|place| *place == places[0]));
+        driver.expect(0);
+        assert!(driver.begin_round(false).now_or_never().is_none(), "the next request needs a turn");
+    };
+    let rest = vec![0; LEN - READ_BYTES];
+    let ((), sent) = tokio::join!(receive, client.write_all(&rest));
+    sent.unwrap();
+}
+
+#[sim_test::test]
+async fn a_mere_announcement_takes_little_memory() {
+    let tasks = Tasks::default();
+    let (mut driver, _client) = connect(&tasks, b"$500000000");
+    driver.expect(500_000_000);
+    assert!(driver.read().now_or_never().is_none());
+    assert!(driver.input_capacity <= 4 * READ_BYTES);
+}
+
+#[sim_test::test]
 async fn a_stop_wakes_a_connection_that_has_waited_before() {
     let tasks = Tasks::default();
     let (mut driver, mut client) = connect(&tasks, b"");
