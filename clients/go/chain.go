@@ -22,8 +22,6 @@ type begun struct {
 	Enlisted []script
 	// The scripts of resources that the transaction may use.
 	Offered []script
-	// Whether the cluster takes results, votes and unused offers. Version 7 does.
-	Extended bool
 }
 
 // recentCommits lets a commit begin the next transaction, while a client runs one after the other. That saves a request for each.

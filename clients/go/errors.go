@@ -14,6 +14,9 @@ var (
 	ErrHeuristicDamage = errors.New("althing: heuristic damage")
 	// ErrAlreadyCommitted says that a transaction with this TxOptions.ID has committed before. Nothing of the new one takes effect.
 	ErrAlreadyCommitted = errors.New("althing: the transaction has committed already")
+	// ErrOutcomeForgotten says that a transaction is so old that the cluster no longer knows how it ended. It may have committed, and
+	// asking again does not help.
+	ErrOutcomeForgotten = errors.New("althing: the outcome is forgotten")
 	// ErrTxDone says that the transaction has been committed or rolled back.
 	ErrTxDone = errors.New("althing: the transaction has ended")
 	// ErrLockNotGranted is what every *NotGrantedError wraps.
@@ -33,7 +36,7 @@ type RefusedError struct {
 	kind, lostLock string
 	// What an earlier transaction with the same id has stored.
 	result json.RawMessage
-	// Whether only a database still knows of that transaction's commit.
+	// Whether that transaction's result is no longer kept.
 	isResultLost bool
 }
 

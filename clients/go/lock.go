@@ -40,7 +40,6 @@ type LockOptions struct {
 type Lock struct {
 	client *Client
 	entry  entry
-	key    string
 	ttl    time.Duration
 	// As of the last answer.
 	isGranted bool
@@ -61,9 +60,9 @@ type entry struct {
 }
 
 type standing struct {
-	State, Key, Lease string
-	Fence             int64
-	TTLSeconds        int64 `json:"ttl_seconds"`
+	State, Lease string
+	Fence        int64
+	TTLSeconds   int64 `json:"ttl_seconds"`
 }
 
 // Lock waits until it holds the lock, or until ctx ends. The lock then outlives ctx, so call Release.
@@ -123,7 +122,7 @@ func (c *Client) joinQueue(ctx context.Context, name string, options LockOptions
 		}
 		return nil, err
 	}
-	lock := &Lock{client: c, entry: entry{name, joined.Lease, joined.Fence}, key: joined.Key, ttl: time.Duration(joined.TTLSeconds) * time.Second}
+	lock := &Lock{client: c, entry: entry{name, joined.Lease, joined.Fence}, ttl: time.Duration(joined.TTLSeconds) * time.Second}
 	lock.confirm(joined, sent)
 	return lock, nil
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"net/http"
 	"strings"
 	"unicode/utf8"
 )
@@ -85,7 +84,6 @@ func (d Destination) WithContentType(contentType string) Destination {
 }
 
 // WithHeader sets a header for a topic's subscribers, or a further field of a stream's entry. The value must be printable ASCII.
-// It needs cluster version 6.
 func (d Destination) WithHeader(name, value string) Destination {
 	headers := map[string]string{}
 	if d.headers != nil {
@@ -105,7 +103,7 @@ func (tx *Tx) Publish(ctx context.Context, to Destination, message string) (stri
 	return tx.write(ctx, op)
 }
 
-// PublishBytes is like Publish, for a message that need not be text. It needs cluster version 6.
+// PublishBytes is like Publish, for a message that need not be text.
 func (tx *Tx) PublishBytes(ctx context.Context, to Destination, message []byte) (string, error) {
 	encoded := base64.StdEncoding.EncodeToString(message)
 	op := to.publication()
@@ -154,21 +152,6 @@ func (tx *Tx) Guard(ctx context.Context, lock *Lock) error {
 		return err
 	}
 	_, err := tx.operate(ctx, operation{Keyspace: lock.client.keyspace, Guard: &lock.entry.Name, Fence: lock.entry.Fence})
-	// Earlier releases do not know the operation, and a cluster below version 5 refuses it. An abort is no bare refusal.
-	if refusal, isBare := err.(*RefusedError); isBare && (refusal.Status == http.StatusBadRequest || refusal.Status == http.StatusConflict) {
-		tx.failure = nil
-		return tx.guardByKey(ctx, lock)
-	}
-	return err
-}
-
-// guardByKey is as safe as the operation, because a Lock has been granted, and its key is never used again.
-func (tx *Tx) guardByKey(ctx context.Context, lock *Lock) error {
-	result, err := tx.operate(ctx, operation{Keyspace: lock.client.keyspace, Get: &lock.key})
-	if err == nil && result.Value == nil {
-		tx.failure = fmt.Errorf("%w: %s", ErrLockLost, lock.entry.Name)
-		return tx.failure
-	}
 	return err
 }
 

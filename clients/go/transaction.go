@@ -45,7 +45,6 @@ type Tx struct {
 	offers []script
 	// Whether its begin and its commit ask for such scripts.
 	wantsOffers bool
-	isExtended  bool
 
 	// TxOptions.ID.
 	ownID         string
@@ -75,7 +74,7 @@ const (
 	Undecided Outcome = iota
 	Committed
 	Aborted
-	// NotFound means that it aborted, unless it is older than the cluster's --transaction-retention.
+	// NotFound means that it aborted or never began, unless the id is your own and older than the cluster's --id-retention.
 	NotFound
 )
 
@@ -113,7 +112,6 @@ func (c *Client) Begin(ctx context.Context, options TxOptions) (*Tx, error) {
 	}
 	tx := &Tx{client: c, timeout: options.Timeout, settings: fmt.Sprintf("%d %q", options.Timeout, options.Enlist)}
 	tx.ownID, tx.wantsOffers = options.ID, len(options.Enlist) == 0
-	// These are in the query, which earlier releases ignore.
 	path := "transactions/begin?votes" + tx.offerParameter()
 	var next *begun
 	if options.ID != "" {
@@ -137,7 +135,7 @@ func (c *Client) Begin(ctx context.Context, options TxOptions) (*Tx, error) {
 			return nil, err
 		}
 	}
-	tx.id, tx.scripts, tx.offers, tx.isExtended = next.ID, next.Enlisted, next.Offered, next.Extended
+	tx.id, tx.scripts, tx.offers = next.ID, next.Enlisted, next.Offered
 	if tx.ownID != "" {
 		// The time-out also ends the heartbeat of a transaction that the application has forgotten.
 		var running context.Context
@@ -147,7 +145,8 @@ func (c *Client) Begin(ctx context.Context, options TxOptions) (*Tx, error) {
 	return tx, nil
 }
 
-// Outcome asks about one of the caller's transactions. Its error wraps ErrHeuristicDamage if a database did not follow the decision.
+// Outcome asks about one of the caller's transactions. Its error wraps ErrHeuristicDamage if a database did not follow the decision,
+// and ErrOutcomeForgotten if the id is too old to tell.
 func (c *Client) Outcome(ctx context.Context, id string) (Outcome, error) {
 	var shown struct {
 		State     string
@@ -156,6 +155,10 @@ func (c *Client) Outcome(ctx context.Context, id string) (Outcome, error) {
 	err := c.call(ctx, request{path: "transactions/" + url.PathEscape(id), repeatable: true}, &shown)
 	if isNotFound(err, id) {
 		return NotFound, nil
+	}
+	var refusal *RefusedError
+	if errors.As(err, &refusal) && refusal.Code == "forgotten" {
+		return Undecided, fmt.Errorf("%w: %v", ErrOutcomeForgotten, err)
 	}
 	outcome := map[string]Outcome{"committed": Committed, "aborted": Aborted}[shown.State]
 	if err == nil && outcome != Undecided && shown.Heuristic {
@@ -236,9 +239,6 @@ type lastStep struct {
 }
 
 func (tx *Tx) commitBody() lastStep {
-	if !tx.isExtended {
-		return lastStep{}
-	}
 	// The votes are empty, because database/sql cannot read a result from a query of several statements with every driver.
 	votes := map[string]string{}
 	for _, branch := range tx.branches {

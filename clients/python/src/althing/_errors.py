@@ -45,6 +45,10 @@ class OutcomeUnknown(Error):
         self.id = id
 
 
+class OutcomeForgotten(OutcomeUnknown):
+    """The transaction is so old that the cluster no longer knows how it ended. It may have committed, and asking again does not help."""
+
+
 class AlreadyCommitted(Error):
     """A transaction with this `id` has committed before. Nothing of the new one takes effect."""
 

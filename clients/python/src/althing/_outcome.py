@@ -4,7 +4,7 @@ import enum
 from urllib.parse import quote
 
 from ._client import Client, default_client
-from ._errors import HeuristicDamage, Refused
+from ._errors import HeuristicDamage, OutcomeForgotten, Refused
 
 
 class Outcome(enum.Enum):
@@ -12,12 +12,15 @@ class Outcome(enum.Enum):
     ABORTED = "aborted"
     # Ask again later.
     UNDECIDED = "undecided"
-    # It aborted, unless it is older than the cluster's --transaction-retention.
+    # It aborted or never began, unless the id is your own and older than the cluster's --id-retention.
     NOT_FOUND = "not_found"
 
 
 def outcome(id: str, *, client: Client | None = None) -> Outcome:
-    """Asks the cluster about one of the caller's transactions. Raises HeuristicDamage if a database did not follow the decision."""
+    """Asks the cluster about one of the caller's transactions.
+
+    Raises HeuristicDamage if a database did not follow the decision, and OutcomeForgotten if the id is too old to tell.
+    """
     if not id:
         raise ValueError("an id must not be empty")
     try:
@@ -25,6 +28,8 @@ def outcome(id: str, *, client: Client | None = None) -> Outcome:
     except Refused as refusal:
         if refusal.answer.get("error") == "not_found" and id in str(refusal):
             return Outcome.NOT_FOUND
+        if refusal.answer.get("error") == "forgotten":
+            raise OutcomeForgotten(str(refusal), id) from None
         raise
     if answer["state"] not in ("committed", "aborted"):
         return Outcome.UNDECIDED

@@ -112,8 +112,6 @@ class Transaction:
         self._scripts: list[dict[str, Any]] = begun.get("enlisted", [])
         # The scripts that the cluster has sent in advance, and that have no branch yet.
         self._offers: list[dict[str, Any]] = begun.get("offered", [])
-        # Whether the cluster takes results, votes and unused offers. Version 7 does.
-        self._is_extended: bool = begun.get("extended", False)
         self._result: dict[str, Any] | None = None
         # Whether a database may have refused the id's key.
         self._may_be_duplicate = False
@@ -177,7 +175,7 @@ class Transaction:
 
         `name` is a topic, or a key in a Redis keyspace (by default `redis`). Strings and bytes go as they are, anything else as JSON.
         A stream then keeps only its last `max_len` entries. A topic's messages with the same `key` stay in order.
-        `headers` go to a topic's subscribers, or become fields of a stream's entry. Bytes and headers need cluster version 6.
+        `headers` go to a topic's subscribers, or become fields of a stream's entry.
         """
         operation: dict[str, Any] = {"publish": name, "to": to, "keyspace": keyspace}
         if isinstance(message, bytes | bytearray | memoryview):
@@ -212,21 +210,7 @@ class Transaction:
 
     def guard(self, lock: Lock) -> None:
         """Lets the transaction commit only while `lock` is held, however long this process pauses."""
-        earlier_failure = self._failure
-        try:
-            self._send([{"guard": lock.name, "fence": lock.fence, "keyspace": lock.keyspace}])
-        except Refused as refusal:
-            # Earlier releases do not know the operation, and a cluster below version 5 refuses it.
-            if refusal.status not in (400, 409):
-                raise
-            self._failure = earlier_failure
-            self._guard_by_key(lock)
-
-    def _guard_by_key(self, lock: Lock) -> None:
-        """As safe as the operation, because a Lock has been granted, and its key is never used again."""
-        if self._send([{"get": lock.key, "keyspace": lock.keyspace}])[0].get("value") is None:
-            self._failure = GuardFailed(f"the lock {lock.name} is no longer held")
-            raise self._failure
+        self._send([{"guard": lock.name, "fence": lock.fence, "keyspace": lock.keyspace}])
 
     @contextmanager
     def _joined(self, client: Client | None, own_id: str | None = None) -> Iterator[None]:
@@ -251,7 +235,6 @@ class Transaction:
             return recent.next
         timeout_ms, enlist = self._settings
         body = {"timeout_ms": timeout_ms, "id": self._own and self._own.id, **({"enlist": enlist} if enlist else {})}
-        # These are in the query, which earlier releases ignore.
         query = _query("votes", offer=self._wanted_offers(), fingerprint=self._own.fingerprint if self._own else None)
         try:
             return self._client.post(f"transactions/begin{query}", body, repeatable=True)
@@ -404,7 +387,7 @@ class Transaction:
         self._client._recent_resources.add(resource for resource, _ in self._branches)
         query = _query("chain", offer=self._wanted_offers()) if self._chains else ""
         votes = {xid: text for branch in self._branches.values() for xid, text in branch.vote.items()}
-        body = _without_empty(result=self._result, votes=votes, unused=self._unused()) if self._is_extended else {}
+        body = _without_empty(result=self._result, votes=votes, unused=self._unused())
         try:
             answer = self._client.post(f"transactions/{self.id}/commit{query}", body, repeatable=True)
         except (Refused, Unavailable) as error:

@@ -85,7 +85,10 @@ def test_after_commit_fires_only_once_the_transaction_has_committed() -> None:
         assert (seen, althing.outcome(tx.id)) == ([[1]] * 3, althing.Outcome.COMMITTED)
     finally:
         event.remove(Session, "after_commit", look)
-    assert althing.outcome("tx.0.0") == althing.Outcome.NOT_FOUND
+    assert althing.outcome("never-begun") == althing.Outcome.NOT_FOUND
+    # This id would have been assigned in 1970.
+    with pytest.raises(althing.OutcomeForgotten):
+        althing.outcome("tx.1.1")
 
 
 def test_a_savepoint_survives_a_failure(db: Database) -> None:

@@ -97,7 +97,10 @@ func TestDatabasesKeysAndMessagesCommitTogether(t *testing.T) {
 		check(t, exists && value == "true", value, err)
 		return tx.Delete(ctx, "go")
 	})
-	check(t, err == nil && must(client.Outcome(ctx, "tx.0.0")) == althing.NotFound, err)
+	check(t, err == nil && must(client.Outcome(ctx, "never-begun")) == althing.NotFound, err)
+	// This id would have been assigned in 1970.
+	_, err = client.Outcome(ctx, "tx.1.1")
+	check(t, errors.Is(err, althing.ErrOutcomeForgotten), err)
 }
 
 func TestASwallowedFailureAbortsEverything(t *testing.T) {
