@@ -10,6 +10,8 @@
 //! Only outside the log can a write still be dropped, so the log is kept short. Each replica has a [`WriteQueue`] for its own clients.
 //! [`Turns`] tells it which member may begin the next script. The writes wait in a [`WaitQueue`], as all other requests of a member do.
 //!
+//! A [`RoundRule`] decides when the writes that have gathered for an entry go on together.
+//!
 //! Invariants:
 //!   PatientIsServed  a write leaves the queue only for the log, at its own deadline, or because its client has left
 //!   ArrivalOrder     a flow is served in the order of arrival, unless a client has just left
@@ -23,6 +25,7 @@
 
 mod planted;
 mod queue;
+mod round_rule;
 #[cfg(test)]
 mod tests;
 mod turns;
@@ -32,6 +35,7 @@ mod windows;
 #[cfg(development)]
 pub use planted::Planted;
 pub use queue::{Arrival, Client, Log, Pass, Verdict, WriteQueue};
+pub use round_rule::{ClosedRound, RoundRule};
 pub use turns::{Effect, Hold, Member, Turns};
 pub use wait_queue::{Place, WaitQueue, Waiter};
 pub use windows::LARGE_BYTES;

@@ -18,7 +18,6 @@ mod keys;
 mod membership;
 mod memory_disk;
 mod node_map;
-mod pacing;
 mod replication;
 mod restart_gate;
 mod submitter;

@@ -44,7 +44,6 @@ pub use planted::Planted;
 
 use self::loss::{Attempt, LossDetector};
 use crate::admin::AdminRequests;
-use crate::pacing::Pacing;
 use crate::{Event, ReadLevel, Refusal, Request, Token};
 
 /// A client session with its outstanding commands, reads and administrative requests.
@@ -64,10 +63,6 @@ pub struct Submitter {
     /// The numbers of the writes that the next poll sends, in order.
     writes_due: Vec<u64>,
     loss: LossDetector,
-    /// Holds new commands back while several proposals are in flight, so that they form larger batches.
-    pacing: Pacing,
-    /// Whether the latest poll held `writes_due` back to batch them.
-    held: bool,
     /// Read tickets to be sent by the next poll.
     reads_due: Vec<u64>,
     /// The command numbers in each `Propose` of the latest poll. Older ones are not needed, because a refusal arrives before the next
@@ -111,8 +106,6 @@ impl Submitter {
     /// Starts a session. `session` must never have been used by any node: draw it at random.
     pub fn new(session: SessionId, config: SubmitterConfig) -> Submitter {
         Submitter {
-            pacing: Pacing::new(config.proposals_max, config.hold_max),
-            held: false,
             config,
             session,
             session_opened: false,
@@ -246,7 +239,6 @@ impl Submitter {
         self.session_opened = false;
         self.number_next = 1;
         self.loss = LossDetector::default();
-        self.pacing.reset();
         self.writes_due.clear();
         // A late refusal names the old session's numbers, which now belong to other commands.
         self.proposed.clear();
@@ -302,24 +294,19 @@ impl Submitter {
     /// When [`timer`](Submitter::timer) must be called next.
     #[inline]
     pub fn deadline(&self) -> Option<Time> {
-        if !self.held {
-            return self.check_at;
-        }
-        self.check_at.into_iter().chain(self.pacing.deadline()).min()
+        self.check_at
     }
 
     /// Whether the next poll has something to send.
     #[inline]
     pub fn has_due(&self) -> bool {
-        (!self.writes_due.is_empty() && !self.held)
-            || !self.reads_due.is_empty()
-            || self.admin_requests.has_due()
+        !self.writes_due.is_empty() || !self.reads_due.is_empty() || self.admin_requests.has_due()
     }
 
-    /// Whether a request is due or held back. If not, the caller may leave out the [`poll`](Submitter::poll).
+    /// Whether a request or a probe is due. If not, the caller may leave out the [`poll`](Submitter::poll).
     #[inline]
     pub fn needs_poll(&self) -> bool {
-        self.held || self.loss.is_probe_due || self.has_due()
+        self.loss.is_probe_due || self.has_due()
     }
 
     /// How many commands are outstanding.
@@ -335,21 +322,14 @@ impl Submitter {
         self.writes_due.push(number);
     }
 
-    /// Turns the due commands into proposals of at most `batch_bytes_max` each, unless pacing holds them back.
+    /// Turns the due commands into proposals of at most `batch_bytes_max` each.
     fn poll_writes(&mut self, now: Time, requests: &mut Vec<Request>) {
-        // No command below this number will be sent again, so the state machine may drop them from its session table.
-        let mut acked_below = self.writes.keys().next().copied().unwrap_or(self.number_next);
-        let may_send = self.pacing.may_send(now, acked_below)
-            || buggify!(self.config.buggify, "submitter.hold.not_at_all");
-        let waits = !may_send || buggify!(self.config.buggify, "submitter.hold.for_nothing");
-        self.held = !self.writes_due.is_empty() && waits;
-        if self.held || self.writes_due.is_empty() {
+        if self.writes_due.is_empty() {
             return;
         }
+        // No command below this number will be sent again, so the state machine may drop them from its session table.
+        let mut acked_below = self.writes.keys().next().copied().unwrap_or(self.number_next);
         let mut due = std::mem::take(&mut self.writes_due);
-        if let Some(last) = due.last() {
-            self.pacing.sent(now, *last);
-        }
         if buggify!(self.config.buggify, "submitter.batch.backwards") {
             due.reverse();
         }
@@ -443,8 +423,6 @@ impl Submitter {
 
     /// Handles the refusal of the attempt `token`, which is a proposal or a request for a read point.
     fn refused(&mut self, token: Token, refusal: Refusal, outcomes: &mut Vec<Outcome>) {
-        self.pacing.reset();
-        self.held = false;
         let proposal = self.proposed.iter_mut().find(|(proposed, _)| *proposed == token);
         for number in proposal.map(|(_, numbers)| std::mem::take(numbers)).unwrap_or_default() {
             let Some(write) = self.writes.get_mut(&number) else { continue };
@@ -478,8 +456,6 @@ impl Submitter {
 
     /// Makes the commands and reads that the leader of `epoch` may lack due at the next poll.
     fn retry_with_leader(&mut self, epoch: Epoch) {
-        self.pacing.reset();
-        self.held = false;
         self.retry_writes_in(epoch);
         self.reads_due = self.reads.keys().copied().collect();
         self.read_rounds.clear();

@@ -18,9 +18,9 @@ const STREAK_MIN: u32 = 4;
 /// The streak is kept up to this length, and a late entry halves it. So one pause does not end a busy period, and two do.
 const STREAK_MAX: u32 = 3 * STREAK_MIN;
 
-/// While commands are merged, the next entry may take this many commits' time. Their clients are answered together and write again
-/// together, so it comes later than the first of them would have sent it.
-const MERGED_PATIENCE: u32 = 4;
+/// While clients share rounds, the next entry may take this many commits' time. They are answered together, and the next round waits for
+/// all of them, so it comes later than the first of them would have sent it.
+const SHARED_PATIENCE: u32 = 8;
 
 /// Decides whether commit notices wait.
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ pub(crate) struct CommitNotices {
     /// When the first notice after that entry was ready.
     notice_at: Option<Time>,
     streak: u32,
-    /// For how many more entries [`MERGED_PATIENCE`] applies.
+    /// For how many more entries [`SHARED_PATIENCE`] applies.
     patient_entries: u32,
     /// `None` while no notice waits.
     deadline: Option<Time>,
@@ -44,8 +44,8 @@ impl CommitNotices {
         self.streak = 0;
     }
 
-    /// A command for several clients has arrived.
-    pub(crate) fn merged(&mut self) {
+    /// A round of several requests has arrived.
+    pub(crate) fn shared(&mut self) {
         self.patient_entries = STREAK_MIN;
     }
 
@@ -69,7 +69,7 @@ impl CommitNotices {
             return;
         }
         if let Some(notice_at) = self.notice_at.take() {
-            let patience = if self.patient_entries > 0 { MERGED_PATIENCE } else { 1 };
+            let patience = if self.patient_entries > 0 { SHARED_PATIENCE } else { 1 };
             let was_soon = now.since(notice_at) <= (notice_at.since(self.entry_at) * patience).min(WAIT_MAX);
             self.streak = if was_soon { (self.streak + 1).min(STREAK_MAX) } else { self.streak / 2 };
         }
@@ -114,13 +114,13 @@ mod tests {
     }
 
     #[test]
-    fn notices_wait_for_later_entries_only_while_commands_are_merged() {
+    fn notices_wait_for_later_entries_only_while_clients_share_rounds() {
         let (mut notices, mut now) = (CommitNotices::default(), Time(0));
-        let merged = |_| {
-            notices.merged();
+        let shared = |_| {
+            notices.shared();
             commit(&mut notices, &mut now, 1, COMMIT * 3)
         };
-        assert_eq!((0..20).map(merged).sum::<usize>(), 20 - STREAK_MIN as usize);
+        assert_eq!((0..20).map(shared).sum::<usize>(), 20 - STREAK_MIN as usize);
         assert_eq!(commit(&mut notices, &mut now, 20, COMMIT * 3), STREAK_MIN as usize);
     }
 

@@ -6,8 +6,9 @@
 //!                                          └───────────────────────────────────────────────┘
 //! ```
 //!
-//! A sender that finds it idle runs the batch itself ([`crate::combining_lock`]). Under load, writes may wait for a later
-//! batch ([`crate::write_batcher`], [`crate::group_commit`]), and so may commit notices ([`crate::commit_notices`]).
+//! A sender that finds it idle runs the batch itself ([`crate::combining_lock`]). Clients' writes come in [rounds](crate::open_round). While
+//! an entry is uncommitted, a leader lets the rounds of all members gather for the next one, by the same rule. Commit notices may wait for
+//! that entry too ([`crate::commit_notices`]).
 //!
 //! Most batches of steady replication need no flush ([`batches`]).
 //!
@@ -58,7 +59,7 @@ use sim_hooks::{planted, reached};
 use tokio::sync::oneshot;
 use transport::{Outbox, Peers};
 use types::{Epoch, Now, Slot, Time};
-use write_queue::WriteQueue;
+use write_queue::{RoundRule, WriteQueue};
 
 use self::clock_wait::ClockWait;
 use self::commit_times::CommitTimes;
@@ -73,19 +74,18 @@ use self::write_memory::WriteMemory;
 use crate::cluster_time::WallClock;
 use crate::commit_notices::CommitNotices;
 use crate::driven::Driven;
-use crate::group_commit::GroupCommit;
 use crate::inline_apply::InlineCheck;
 use crate::inputs::{
     AppliedReport, ApplyInput, CommandOutcome, CoreInput, DiskInput, Mailboxes, OwnOutcome, WriteReply,
 };
 use crate::instants::Instants;
 use crate::mailbox::BlockingBudget;
+use crate::open_round::OpenRound;
 use crate::pause::Settling;
 use crate::replies::ProposeError;
 use crate::shared::Shared;
 use crate::shares::replication_share_of;
 use crate::waiters::{Ended, ReadReply, Waiters};
-use crate::write_batcher::WriteBatcher;
 
 /// The core thread's state.
 pub(crate) struct CoreThread<P: Driven> {
@@ -100,9 +100,18 @@ pub(crate) struct CoreThread<P: Driven> {
     /// Client writes that wait for room in the log.
     queue: WriteQueue<Queued>,
     write_memory: WriteMemory,
+    /// Where the next writes of this member's clients wait.
+    open_round: Arc<OpenRound>,
+    /// Whether a write has ended in the current batch, so that the open round may be due.
+    has_answered: bool,
     /// Client writes that have not been passed to the submitter yet.
-    write_batcher: WriteBatcher<Write>,
-    group_commit: GroupCommit,
+    admitted: Vec<Write>,
+    /// Writes from followers that have not been passed to the core yet.
+    forwarded: Vec<Input<P>>,
+    /// Decides when `admitted` and `forwarded` go on.
+    next_entry: RoundRule,
+    /// The slot whose commit `next_entry` waits for.
+    appended: Slot,
     commit_notices: CommitNotices,
     /// The notices that wait for the next entry.
     held_notices: Vec<Action<P>>,
@@ -110,8 +119,6 @@ pub(crate) struct CoreThread<P: Driven> {
     held_until: Option<Time>,
     settling: Settling,
     clock_wait: ClockWait,
-    /// Writes from followers that wait for the next group commit.
-    forwarded: Vec<Input<P>>,
     waiters: Waiters,
     outcomes: Vec<Outcome>,
     /// The last write that was passed to the disk thread.
@@ -185,6 +192,7 @@ pub(crate) struct CoreStart<P: Driven> {
     /// How often the leader sends heartbeats.
     pub(crate) heartbeat_interval: Duration,
     pub(crate) submitter: Submitter,
+    pub(crate) open_round: Arc<OpenRound>,
     pub(crate) outbox: Outbox,
     pub(crate) peers: Arc<Peers>,
     pub(crate) mailboxes: Mailboxes<P>,
@@ -212,14 +220,17 @@ impl<P: Driven> CoreThread<P> {
             submitter: start.submitter,
             queue: queueing::new_queue(),
             write_memory: WriteMemory::new(),
-            write_batcher: WriteBatcher::default(),
-            group_commit: GroupCommit::default(),
+            open_round: start.open_round,
+            has_answered: false,
+            admitted: Vec::new(),
+            forwarded: Vec::new(),
+            next_entry: RoundRule::default(),
+            appended: Slot::ZERO,
             commit_notices: CommitNotices::default(),
             held_notices: Vec::new(),
             held_until: None,
             settling: Settling::default(),
             clock_wait: ClockWait::default(),
-            forwarded: Vec::new(),
             waiters: Waiters::default(),
             outcomes: Vec::new(),
             written: WriteSeq::NONE,
@@ -299,7 +310,8 @@ impl<P: Driven> CoreThread<P> {
                 reached!("a leader drops a forwarded command after a pause");
             }
             CoreInput::Forwarded { from, message, bytes } => {
-                self.group_commit.add(bytes);
+                // Its requests wait at the follower, and count there.
+                self.next_entry.add(now.mono, 0, bytes);
                 self.commit_notices.forwarded();
                 self.forwarded.push(Input::Recv { from, message });
             }
@@ -338,7 +350,6 @@ impl<P: Driven> CoreThread<P> {
             for outcome in report.own {
                 self.own_outcome(now, outcome);
             }
-            self.write_batcher.answered(now.mono, self.waiters.writes());
             if self.queue.is_engaged() {
                 self.queue.handle_applied(now.mono.since(self.commit_times.oldest().unwrap_or(now.mono)));
             }
@@ -396,7 +407,7 @@ impl<P: Driven> CoreThread<P> {
 
     fn ended(&mut self, now: Now, ended: Ended) {
         match ended {
-            Ended::Answered => {}
+            Ended::Answered => self.has_answered = true,
             Ended::PublicationFailed => self.publish_at = Some(now.mono + PUBLISH_PAUSE),
             Ended::Published => self.is_published = true,
         }

@@ -12,7 +12,6 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use consensus::WriteSeq;
-use types::Time;
 
 /// Set in the number of a write once it is durable.
 const SYNCED: u64 = 1 << 63;
@@ -22,8 +21,6 @@ const SYNCED: u64 = 1 << 63;
 pub(crate) struct DeferredSync {
     /// The write whose report may wait, or 0.
     write: AtomicU64,
-    /// When the last sync ended.
-    synced_at: AtomicU64,
 }
 
 impl DeferredSync {
@@ -32,17 +29,15 @@ impl DeferredSync {
         self.write.store(write.0, Ordering::Release);
     }
 
-    /// Everything up to `write` has been durable since `at`. Returns `false` if the caller must report that to the core.
-    pub(crate) fn defer(&self, write: WriteSeq, at: Time) -> bool {
-        self.synced_at.store(at.0, Ordering::Relaxed);
+    /// Everything up to `write` is durable. Returns `false` if the caller must report that to the core.
+    pub(crate) fn defer(&self, write: WriteSeq) -> bool {
         self.write.compare_exchange(write.0, write.0 | SYNCED, Ordering::AcqRel, Ordering::Acquire).is_ok()
     }
 
     /// Returns the deferred report, if any. No other is deferred until the next [`allow`](DeferredSync::allow).
-    pub(crate) fn take(&self) -> Option<(WriteSeq, Time)> {
+    pub(crate) fn take(&self) -> Option<WriteSeq> {
         let state = self.write.swap(0, Ordering::AcqRel);
-        (state & SYNCED != 0)
-            .then(|| (WriteSeq(state & !SYNCED), Time(self.synced_at.load(Ordering::Relaxed))))
+        (state & SYNCED != 0).then_some(WriteSeq(state & !SYNCED))
     }
 
     /// Whether the whole log is durable, although the core does not know it yet.

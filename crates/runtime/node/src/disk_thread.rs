@@ -23,7 +23,7 @@ mod traced_syncs;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use budget::memory::Buffer;
 use bytes::Bytes;
@@ -259,14 +259,13 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
         if upto <= self.gates.durable() {
             return;
         }
-        let now = now.unwrap_or_else(Tick::now);
         if let Some(syncs) = &mut self.syncs {
-            syncs.end(now, upto);
+            syncs.end(now.unwrap_or_else(Tick::now), upto);
         }
         self.gates.open(upto).for_each(|frame| push(&mut self.outbox, &frame));
         // A round writes to the sockets after it has unlocked the routes, which the readers of the peers' answers need.
         scheduler::round(|| self.outbox.flush());
-        if !self.shared.deferred_sync.defer(upto, self.shared.clock.mono_at(Duration::from_nanos(now.0))) {
+        if !self.shared.deferred_sync.defer(upto) {
             self.report(upto, budget);
         }
     }

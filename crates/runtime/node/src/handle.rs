@@ -24,10 +24,11 @@ use transport::{PeerRpc, Peers, question_frame};
 use types::NodeId;
 
 use crate::dispatcher;
-use crate::inputs::{ClientInput, ClientPort, NOT_LEADER, Question, QuestionReply, WriteReply};
+use crate::inputs::{ClientInput, ClientPort, NOT_LEADER, Question, QuestionReply};
 use crate::mailbox::Rejected;
 use crate::merged::Merged;
 use crate::metrics::Metrics;
+use crate::open_round::{OpenRound, RoundWrite};
 use crate::replies::{AdminError, Applied, IncompleteState, ProposeError, ReadError};
 use crate::shared::Shared;
 use crate::{InvariantRecord, MemberInfo, StateFault, member};
@@ -40,6 +41,7 @@ pub use machine::MachineHandle;
 pub struct Handle {
     shared: Arc<Shared>,
     port: Arc<dyn ClientPort>,
+    pub(crate) open_round: Arc<OpenRound>,
     peers: Arc<Peers>,
     peer_rpc: Arc<PeerRpc>,
 }
@@ -51,15 +53,21 @@ impl Handle {
     pub(crate) fn new(
         shared: Arc<Shared>,
         port: Arc<dyn ClientPort>,
+        open_round: Arc<OpenRound>,
         peers: Arc<Peers>,
         peer_rpc: Arc<PeerRpc>,
     ) -> Handle {
-        Handle { shared, port, peers, peer_rpc }
+        Handle { shared, port, open_round, peers, peer_rpc }
     }
 
-    /// Queues a client request for the consensus core. Other ready tasks may add their requests to the same batch.
+    /// Queues a request other than a write for the consensus core. Other ready tasks may add their requests to the same batch.
     fn offer(&self, input: ClientInput) -> Result<(), Rejected> {
-        dispatcher::offer(&self.port, input)
+        if self.port.offer(input)? {
+            dispatcher::soon(self.port.clone());
+        } else {
+            dispatcher::note_company();
+        }
+        Ok(())
     }
 
     /// This member's id.
@@ -145,14 +153,9 @@ impl Handle {
             return health::refuse(ProposeError::NoLeader).await;
         }
         let (reply, answer) = oneshot::channel();
-        let reply = WriteReply::Client(reply, merged);
-        let write = ClientInput::Write { body, timeout, reply };
         let traced = trace_spans::begin_write(self.cluster_id());
-        let applied = match self.offer(write) {
-            Ok(()) => answer.await.unwrap_or(Err(ProposeError::Stopped)),
-            Err(Rejected::Full) => Err(ProposeError::Busy),
-            Err(Rejected::Closed) => Err(ProposeError::Stopped),
-        };
+        self.open_round.append(&self.port, RoundWrite { body, timeout, recipient: reply.into(), merged });
+        let applied = answer.await.unwrap_or(Err(ProposeError::Stopped));
         traced.end(applied.as_ref().ok().map(|applied| applied.timing));
         applied
     }

@@ -19,12 +19,15 @@ use bytes::Bytes;
 use consensus::{AdminRequest, CommittedEntry, Consensus, Dest, Event, Lane, Request, StoreOp, WriteSeq};
 use tokio::sync::oneshot;
 use types::{Epoch, NodeId, Rope, SessionId, Slot};
+use write_queue::ClosedRound;
 
+use crate::dispatcher::Dispatch;
 use crate::driven::Driven;
 use crate::inline_apply::Lookups;
 use crate::mailbox::{BlockingBudget, Mailbox, Rejected};
 use crate::merged::Merged;
-use crate::replies::{AdminError, Applied, ProposeError, ReadError};
+use crate::open_round::{Recipient, RoundWrite};
+use crate::replies::{AdminError, Applied, ReadError};
 use crate::sync_mode::JournalEvent;
 use crate::tap::{LogEnd, LogRequest, Visit};
 
@@ -52,7 +55,7 @@ pub(crate) enum CoreInput<P: Consensus> {
 
 impl<P: Consensus> CoreInput<P> {
     pub(crate) fn is_client_write(&self) -> bool {
-        matches!(self, CoreInput::Client(ClientInput::Write { reply: WriteReply::Client(..), .. }))
+        matches!(self, CoreInput::Client(ClientInput::Round { .. }))
     }
 
     /// Whether it may be no more than news of an entry's progress.
@@ -67,7 +70,9 @@ impl<P: Consensus> CoreInput<P> {
 
 /// A request from a client of this node.
 pub(crate) enum ClientInput {
-    /// Execute a command, encoded.
+    /// Execute this shard's part of a round of clients' writes.
+    Round { round: ClosedRound, writes: Vec<RoundWrite> },
+    /// Execute a command of the node's own, encoded.
     Write { body: Bytes, timeout: Duration, reply: WriteReply },
     /// Reply once every write that was acknowledged anywhere before is applied here.
     Read { timeout: Duration, reply: oneshot::Sender<Result<(), ReadError>> },
@@ -92,8 +97,8 @@ pub(crate) type AdminReply = oneshot::Sender<Result<(), AdminError>>;
 
 /// The recipient of a command's outcome.
 pub(crate) enum WriteReply {
-    /// A client, or the task that has merged the requests of several.
-    Client(oneshot::Sender<Result<Applied, ProposeError>>, Option<Merged>),
+    /// One client, or the several that share the command.
+    Client(Recipient, Option<Merged>),
     /// The node itself, which publishes its name and client URLs.
     Publication,
     /// The audit thread, which ignores the outcome: the next audit raises the alarm again.
@@ -197,15 +202,15 @@ pub(crate) enum ApplyInput {
 }
 
 /// The core's inbox as front-ends use it, with the protocol's type erased.
-pub(crate) trait ClientPort: Send + Sync {
-    /// Queues a client request for the consensus core. Returns whether [`dispatch`](ClientPort::dispatch) must follow.
+pub(crate) trait ClientPort: Dispatch {
+    /// Queues a client request for the consensus core. Returns whether [`dispatch`](Dispatch::dispatch) must follow.
     ///
     /// # Errors
     /// If there is no room or the node is stopping.
     fn offer(&self, input: ClientInput) -> Result<bool, Rejected>;
 
-    /// Runs the core on the queued requests, or wakes its thread.
-    fn dispatch(&self);
+    /// The same for the `writes` of a round, which it takes unless it fails.
+    fn offer_round(&self, round: ClosedRound, writes: &mut Vec<RoundWrite>) -> Result<bool, Rejected>;
 }
 
 impl<P: Driven> ClientPort for Mailbox<CoreInput<P>> {
@@ -213,6 +218,13 @@ impl<P: Driven> ClientPort for Mailbox<CoreInput<P>> {
         Mailbox::offer(self, CoreInput::Client(input))
     }
 
+    fn offer_round(&self, round: ClosedRound, writes: &mut Vec<RoundWrite>) -> Result<bool, Rejected> {
+        self.offer_with(|| CoreInput::Client(ClientInput::Round { round, writes: std::mem::take(writes) }))
+    }
+}
+
+impl<P: Driven> Dispatch for Mailbox<CoreInput<P>> {
+    /// Runs the core on the queued requests, or wakes its thread.
     fn dispatch(&self) {
         Mailbox::dispatch(self, self.budget_in_round());
     }

@@ -1,7 +1,7 @@
 //! Drives one replica with real threads, disks and sockets.
 //!
 //! ```text
-//!   front-ends (tokio) ──Handle──▶ core thread ──▶ disk thread ──▶ gated messages ──▶ peers
+//!   front-ends ──▶ open round ───▶ core thread ──▶ disk thread ──▶ gated messages ──▶ peers
 //!                                     │  ▲             └─ Durable ─┘
 //!                                     ▼  └── Applied
 //!                                 apply thread ──▶ results, events, applied slot ──▶ front-ends
@@ -42,7 +42,6 @@ mod errors;
 mod fail_stop;
 mod first_version;
 mod frame_router;
-mod group_commit;
 mod handle;
 mod identify;
 mod inline_apply;
@@ -59,6 +58,7 @@ mod metrics;
 mod net;
 mod node;
 mod old_disk;
+mod open_round;
 mod pause;
 mod planted;
 mod rebuild;
@@ -86,8 +86,6 @@ mod unsynced_log;
 mod version;
 mod views;
 mod waiters;
-mod write_batcher;
-mod write_gate;
 
 pub use binding::{Binding, CommandOf, Extent, Source, Undone};
 pub use cluster::{Cluster, ClusterError, InitialMember, added_member_id, cluster_id, member_id};
@@ -122,4 +120,3 @@ pub use traffic::{KeySample, Traffic};
 pub use transport::{MemberContext, PeerMetrics, PeerTls};
 pub use version::{VersionAnswer, VersionQuery};
 pub use views::Checkpoint;
-pub use write_gate::{GatePass, WriteGate};

@@ -219,6 +219,14 @@ impl<T> Mailbox<T> {
     /// # Errors
     /// If the inbox is full or closed.
     pub(crate) fn offer(&self, item: T) -> Result<bool, Rejected> {
+        self.offer_with(|| item)
+    }
+
+    /// As [`offer`](Mailbox::offer), but `make_item` is called only if there is room, so that the caller keeps what is rejected.
+    ///
+    /// # Errors
+    /// If the inbox is full or closed.
+    pub(crate) fn offer_with(&self, make_item: impl FnOnce() -> T) -> Result<bool, Rejected> {
         let mut inner = self.lock();
         if inner.closed {
             return Err(Rejected::Closed);
@@ -228,7 +236,7 @@ impl<T> Mailbox<T> {
         }
         // The sender that found it empty dispatches what others add.
         let is_first = inner.items.is_empty() && inner.state == State::Idle;
-        inner.items.push(item);
+        inner.items.push(make_item());
         Ok(is_first)
     }
 

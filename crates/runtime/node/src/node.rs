@@ -46,7 +46,7 @@ use crate::member::Publication;
 use crate::member_file::MemberIdentity;
 use crate::old_disk;
 use crate::rebuild::{Monitor, Rebuilder};
-use crate::scheduling::{Workers, scheduler_for};
+use crate::scheduling::{Workers, open_round_for, scheduler_for};
 use crate::shared::{Clock, Shared};
 use crate::shares::{replication_share_of, scaled_to_memory};
 use crate::starts_file::CountedStart;
@@ -140,6 +140,7 @@ impl Node {
     /// As [`stop`](Node::stop), without the checkpoint: for a replica whose data is about to be removed.
     pub fn retire(mut self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
+            self.handle.open_round.close_now();
             let (drained, done) = oneshot::channel();
             if self.port.offer(ClientInput::Drain { drained }).is_ok() {
                 self.port.dispatch();
@@ -304,11 +305,13 @@ fn launch<P: Driven>(
     let submitter_config = SubmitterConfig { buggify, ..SubmitterConfig::default() };
     planted!(SlowWritesAreRepeated => let submitter_config = crate::planted::repeating_slow_commands(submitter_config));
     let submitter = Submitter::new(session, submitter_config);
+    let open_round = open_round_for(config, &scheduler);
     let core_thread = CoreThread::new(CoreStart {
         core,
         out,
         heartbeat_interval: config.heartbeat_interval,
         submitter,
+        open_round: open_round.clone(),
         outbox: Outbox::new(peers.clone()),
         peers: peers.clone(),
         mailboxes: mailboxes.clone(),
@@ -361,7 +364,7 @@ fn launch<P: Driven>(
         path: state_path,
     };
     let port: Arc<dyn ClientPort> = mailboxes.core.clone();
-    let handle = Handle::new(shared.clone(), port.clone(), peers.clone(), peer_rpc.clone());
+    let handle = Handle::new(shared.clone(), port.clone(), open_round, peers.clone(), peer_rpc.clone());
     // If a later step fails, dropping this stops what has been started.
     let mut node =
         Node { handle, shared: shared.clone(), port, rebuilder, waits_for_room, stages: Vec::new() };

@@ -1,5 +1,6 @@
 //! Puts a node's workers on a scheduler. Group 0 has one to itself, so that it stays responsive; all other groups of a member share one.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Instant;
 
@@ -10,12 +11,17 @@ use crate::combining_lock::{Worker, batches_of};
 use crate::config::Config;
 use crate::errors::StartError;
 use crate::mailbox::{BlockingBudget, Mailbox, Owner};
+use crate::open_round::OpenRound;
 use crate::shared::Shared;
 use crate::shares::log_writers_max;
 
 /// The scheduler of a member's groups other than group 0. It exists while one of them does.
 #[derive(Debug, Default)]
-pub struct SharedScheduler(Mutex<Weak<Scheduler>>);
+pub struct SharedScheduler {
+    scheduler: Mutex<Weak<Scheduler>>,
+    /// By the name of their keyspace.
+    open_rounds: Mutex<BTreeMap<String, Weak<OpenRound>>>,
+}
 
 /// Starts the workers of one node.
 #[derive(Clone)]
@@ -42,10 +48,23 @@ pub(crate) fn scheduler_for(config: &Config) -> Result<Arc<Scheduler>, StartErro
     if config.group.is_none() {
         return start();
     }
-    let mut shared = lock(&config.scheduler.0);
+    let mut shared = lock(&config.scheduler.scheduler);
     let scheduler = shared.upgrade().map_or_else(start, Ok)?;
     *shared = Arc::downgrade(&scheduler);
     Ok(scheduler)
+}
+
+/// The open round for the node of `config`, which it shares with the other shards of its keyspace.
+pub(crate) fn open_round_for(config: &Config, scheduler: &Arc<Scheduler>) -> Arc<OpenRound> {
+    let Some(group) = &config.group else { return OpenRound::new(scheduler.clone()) };
+    let mut all = lock(&config.scheduler.open_rounds);
+    if let Some(round) = all.get(&group.keyspace).and_then(Weak::upgrade) {
+        return round;
+    }
+    all.retain(|_, round| round.strong_count() > 0);
+    let round = OpenRound::new(scheduler.clone());
+    all.insert(group.keyspace.clone(), Arc::downgrade(&round));
+    round
 }
 
 impl Workers {

@@ -123,7 +123,7 @@ impl Waiters {
         }
         match reply {
             // The client may have gone away; its command is executed all the same.
-            WriteReply::Client(reply, _) => drop(reply.send(applied)),
+            WriteReply::Client(reply, _) => reply.send(applied),
             WriteReply::Publication if applied.is_err() => return Ended::PublicationFailed,
             WriteReply::Publication => return Ended::Published,
             WriteReply::Timer(_) => drop(self.timer_writes.remove(&ticket)),
@@ -282,7 +282,7 @@ impl Waiters {
     pub(crate) fn stop(self, peers: &Peers) {
         for (reply, _) in self.writes.into_values() {
             if let WriteReply::Client(reply, _) = reply {
-                drop(reply.send(Err(ProposeError::Stopped)));
+                reply.send(Err(ProposeError::Stopped));
             }
         }
         let awaiting_index = self.reads.into_values().map(|read| read.reply);

@@ -209,8 +209,6 @@ impl<P: Consensus> Node<P> {
         let session = SessionId::of(member(self.id), rng.next_u64());
         let config = SubmitterConfig {
             retry_after: shared.setup.tuning.election,
-            proposals_max: shared.setup.tuning.proposals,
-            hold_max: shared.setup.tuning.hold,
             batch_bytes_max: shared.setup.tuning.batch_bytes,
             buggify: self.buggify.clone(),
             #[cfg(development)]

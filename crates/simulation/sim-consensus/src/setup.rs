@@ -80,10 +80,6 @@ pub struct Tuning {
     pub chunk_bytes: u64,
     /// Bytes of one proposal of a submitter.
     pub batch_bytes: u64,
-    /// With so many proposals under way, a submitter lets commands gather.
-    pub proposals: usize,
-    /// How long it does so, at most.
-    pub hold: Duration,
     /// Committed entries that the state machine takes at once.
     pub apply_entries: u64,
     /// Bytes of old entries that a replica keeps in memory.
@@ -160,7 +156,6 @@ impl Setup {
         let mut habits = random::rng(seed, Purpose::Setup, [1, 0, 0]);
         tuning.quiesce_after = (habits.below(3) == 0).then(|| tuning.heartbeat * 3);
         tuning.preferred = (habits.below(4) == 0).then(|| NodeId(habits.between(1, 3)));
-        tuning.proposals = *random::rng(seed, Purpose::Setup, [2, 0, 0]).pick(&[1, 2, 4]).unwrap_or(&1);
         let drift_ppm = if clocks.below(3) == 0 { 0 } else { bound_ppm * 9 / 10 };
         let worst_clock = (clocks.below(4) == 0).then(|| NodeId(clocks.between(1, 5)));
         let mut setup = Setup {
@@ -303,9 +298,10 @@ impl Tuning {
             keep_entries: *rng.pick(&[0, 5, 50]).unwrap_or(&5),
             chunk_bytes: *rng.pick(&[200, 1_000, 16 << 10]).unwrap_or(&1_000),
             batch_bytes: *rng.pick(&[1, 500, 1 << 20]).unwrap_or(&500),
-            proposals: 1,
-            hold: pick_micros(rng, &[0, 1_000, 5_000]),
-            apply_entries: *rng.pick(&[1, 7, 64]).unwrap_or(&7),
+            apply_entries: {
+                rng.below(3); // unused, but without this draw every seed would mean another run
+                *rng.pick(&[1, 7, 64]).unwrap_or(&7)
+            },
             quiesce_after: None,
             preferred: None,
             lease_drift_ppm: None,
@@ -370,7 +366,7 @@ mod tests {
             (125µs, 500µs), skew: 2ms, drift_ppm: 0, worst_clock: None, engine_persist_ppm: 0, compare_every: \
             64, segment_bytes: 32768 }, tuning: Tuning { heartbeat: 23ms, election: 161ms, message_bytes: 2000, \
             window_messages: 16, checkpoint_entries: 100, keep_entries: 0, chunk_bytes: 1000, batch_bytes: 500, \
-            proposals: 1, hold: 1ms, apply_entries: 7, cache_bytes: 0, quiesce_after: Some(69ms), preferred: \
+            apply_entries: 7, cache_bytes: 0, quiesce_after: Some(69ms), preferred: \
             None, lease_drift_ppm: Some(1000) }, workload: Workload { clients: 6, keys: 4, think: 220.558ms, \
             patience: 1.868s, roam_ppm: 200000, compact_every: None, mix: OpMix { put: 3, get: 9, stale_get: 1, \
             delete: 2, swap: 2, pair: 3 } }, climate: Climate { net: Weather { loss_ppm: 0, dup_ppm: 1000, \

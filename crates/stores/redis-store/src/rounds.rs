@@ -6,8 +6,8 @@
 //!   connection ─┘                                  └─▶ one proposal to shard 1 ─┘           └─▶ connection
 //! ```
 //!
-//! With one shard, a round is released once the tasks that were ready have joined it, and the node batches further. With several, it
-//! waits at the [`WriteGate`], and so do the writes that cannot be merged. A write without company is proposed at once.
+//! A round is released once the tasks that were ready have joined it, and the node batches further. A write without company is proposed
+//! at once.
 //!
 //! Whatever is unusual is left to each connection: if the shard has not run its request, for whatever reason, it proposes that itself.
 //!
@@ -21,17 +21,14 @@ mod seat;
 
 use std::future::poll_fn;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::task::Poll;
-use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use keyspaces::GroupId;
-use node::{GatePass, Merged, WriteGate};
+use node::Merged;
 use redis_machine::{Outcome, Request};
 use sim_hooks::planted;
-use tokio::sync::{Notify, SetOnce};
-use types::Time;
 use types::sync::lock;
 
 use self::merge::{MergedRequest, Plain};
@@ -41,18 +38,12 @@ use self::seat::{Proposed, Seat};
 use crate::link::{Link, LocalReplica};
 use crate::shard::{Mode, RunError};
 
-/// How often a round that waits at the gate checks its deadline. Tokio's timers are no finer.
-const TICK: Duration = Duration::from_millis(1);
-
 /// How many of a shard's proposals a request is offered to, before it starts another.
 const CANDIDATES_MAX: usize = 8;
 
 /// Where the writes of one keyspace's connections meet on one member.
 pub struct Rounds {
-    started: Instant,
     state: Mutex<State>,
-    /// The gate may now release the open round.
-    changed: Notify,
 }
 
 /// What a write may share with those of other connections.
@@ -77,7 +68,6 @@ pub struct Label {
 
 #[derive(Default)]
 struct State {
-    gate: WriteGate,
     open: Option<Round>,
     /// Whether the last round had several writes.
     was_shared: bool,
@@ -91,8 +81,7 @@ enum Place<'a> {
     Alone(LoneWrite<'a>),
 }
 
-/// A plain write without company, in a keyspace of one shard. The gate has nothing to decide for it. Until it is dropped, later writes
-/// open rounds.
+/// A plain write without company. Until it is dropped, later writes open rounds.
 struct LoneWrite<'a> {
     rounds: &'a Rounds,
     replica: LocalReplica,
@@ -100,15 +89,10 @@ struct LoneWrite<'a> {
 }
 
 /// The writes that have not been released.
+#[derive(Default)]
 struct Round {
-    opened: Instant,
     proposals: Vec<Proposal>,
-    /// Tells the writes that are not merged of their release.
-    release: Option<Arc<SetOnce<GatePass>>>,
     writes: usize,
-    /// How many of them the gate knows of.
-    reported: usize,
-    is_gated: bool,
 }
 
 /// The merged requests for one shard.
@@ -120,16 +104,10 @@ struct Proposal {
     shared: Proposed,
 }
 
-/// Counts a write that is proposed by itself as in flight, until it is dropped.
-struct InFlight<'a> {
-    rounds: &'a Rounds,
-    pass: GatePass,
-}
-
 impl Rounds {
     /// No round is open.
     pub fn new() -> Arc<Rounds> {
-        Arc::new(Rounds { started: Instant::now(), state: Mutex::default(), changed: Notify::new() })
+        Arc::new(Rounds { state: Mutex::default() })
     }
 
     /// As [`Link::run`] in the log, together with other connections' writes if it can be.
@@ -142,14 +120,11 @@ impl Rounds {
         request: &mut Request,
         company: Company,
     ) -> Result<Outcome, RunError> {
-        let pass = match self.run_plain(link, request, company).await {
-            Some(receipt) => match receipt.answer().outcome()? {
-                Some(outcome) => return Ok(outcome),
-                None => None,
-            },
-            None => self.pass(company).await,
-        };
-        let _in_flight = pass.map(|pass| InFlight { rounds: self, pass });
+        if let Some(receipt) = self.run_plain(link, request, company).await
+            && let Some(outcome) = receipt.answer().outcome()?
+        {
+            return Ok(outcome);
+        }
         link.run(request, Mode::Log).await
     }
 
@@ -173,140 +148,47 @@ impl Rounds {
     fn place<'a>(self: &'a Arc<Self>, link: &Link, request: &Request, company: Company) -> Option<Place<'a>> {
         let plain = Plain::of(request).filter(|_| company.is_anonymous)?;
         let mut state = lock(&self.state);
-        let seat = if let Some(round) = &mut state.open {
-            round.seat(link, plain, company.label)?
-        } else if !state.expects_company() && state.gate.is_idle() {
-            if company.is_gated {
-                return None;
-            }
+        if let Some(round) = &mut state.open {
+            round.writes += 1;
+            return round.seat(link, plain, company.label).map(Place::Merged);
+        }
+        if !state.was_shared && !state.has_lone_write {
             let replica = link.local_with_leader()?;
             state.has_lone_write = true;
             return Some(Place::Alone(LoneWrite { rounds: self, replica, steps: plain.steps() }));
-        } else {
-            let mut round = Round::new(Instant::now());
-            if state.is_alone(self.time(round.opened)) {
-                return None;
-            }
-            let seat = round.seat(link, plain, company.label)?;
-            state.open = Some(round);
-            seat
-        };
-        self.count_in(state, company);
+        }
+        let mut round = Round { writes: 1, ..Round::default() };
+        let seat = round.seat(link, plain, company.label)?;
+        state.open = Some(round);
+        drop(state);
+        // A task of its own, so that no write depends on whether another client's future is polled again.
+        tokio::spawn(self.clone().run_round());
         Some(Place::Merged(seat))
     }
 
-    /// Waits until a write that is not merged may be proposed. `None` if the gate does not count it.
-    async fn pass(self: &Arc<Self>, company: Company) -> Option<GatePass> {
-        let release = {
-            let mut state = lock(&self.state);
-            if state.open.is_none() {
-                let mut round = Round::new(Instant::now());
-                let now = self.time(round.opened);
-                if !company.is_gated || state.is_alone(now) {
-                    state.gate.add(now, 1);
-                    round.reported = 1;
-                    if let Some(pass) = state.gate.release(now, company.is_gated) {
-                        return Some(pass);
-                    }
-                }
-                state.open = Some(round);
-            } else if !company.is_gated {
-                return None;
-            }
-            let release = state.open.as_mut()?.release.get_or_insert_default().clone();
-            self.count_in(state, company);
-            release
-        };
-        Some(*release.wait().await)
-    }
-
-    /// Counts a write that has joined the open round.
-    fn count_in(self: &Arc<Self>, mut state: MutexGuard<'_, State>, company: Company) {
-        let Some(round) = &mut state.open else { return };
-        round.writes += 1;
-        round.is_gated = company.is_gated;
-        let is_first = round.writes == 1;
-        drop(state);
-        if is_first {
-            // A task of its own, so that no write depends on whether another client's future is polled again.
-            tokio::spawn(self.clone().run_round());
-        } else if company.is_gated {
-            self.changed.notify_one();
-        }
-    }
-
     async fn run_round(self: Arc<Self>) {
-        if sim_hooks::is_simulated() {
-            // Simulated threads take no time, so requests would hardly ever be ready together.
-            tokio::time::sleep(TICK).await;
-        }
-        let (round, pass) = loop {
-            let_ready_tasks_run().await;
-            if let Some(released) = self.release() {
-                break released;
-            }
-            tokio::time::timeout(TICK, self.changed.notified()).await.ok();
+        let_ready_tasks_run().await;
+        let round = {
+            let mut state = lock(&self.state);
+            let round = state.open.take().unwrap_or_default();
+            state.was_shared = round.writes > 1;
+            round
         };
-        if let Some(release) = &round.release {
-            release.set(pass).ok();
-        }
-        join_all(round.proposals.into_iter().map(|proposal| self.propose(proposal, pass))).await;
-    }
-
-    /// Closes the open round, unless the gate holds it.
-    fn release(&self) -> Option<(Round, GatePass)> {
-        let mut guard = lock(&self.state);
-        let (state, now) = (&mut *guard, self.time(Instant::now()));
-        let round = state.open.as_mut()?;
-        state.gate.add(now, round.writes - std::mem::replace(&mut round.reported, round.writes));
-        let pass = state.gate.release(now, round.is_gated)?;
-        state.was_shared = round.writes > 1;
-        Some((state.open.take()?, pass))
-    }
-
-    async fn propose(&self, mut proposal: Proposal, pass: GatePass) {
-        let merged = Merged {
-            requests: proposal.merged.clients,
-            withdrawal: proposal.shared.withdrawal(),
-            held_up_for: None,
-        };
-        let request = &mut proposal.merged.request;
-        let (result, trace) = proposal.replica.run_plain(request, Some(merged), proposal.label).await;
-        self.answered(Instant::now(), pass, proposal.merged.clients);
-        proposal.shared.end(result, trace);
-    }
-
-    fn answered(&self, now: Instant, pass: GatePass, writes: usize) {
-        let mut state = lock(&self.state);
-        state.gate.answered(self.time(now), pass, writes);
-        let is_awaited = state.open.as_ref().is_some_and(|round| round.is_gated);
-        drop(state);
-        if is_awaited {
-            self.changed.notify_one();
-        }
-    }
-
-    fn time(&self, instant: Instant) -> Time {
-        Time(0) + instant.duration_since(self.started)
+        join_all(round.proposals.into_iter().map(Proposal::propose)).await;
     }
 }
 
-impl State {
-    /// Whether the next write is unlikely to find company in a round.
-    fn is_alone(&mut self, now: Time) -> bool {
-        !self.expects_company() && self.gate.in_flight(now) == 0
-    }
-
-    fn expects_company(&self) -> bool {
-        self.was_shared || self.has_lone_write
+impl Proposal {
+    async fn propose(mut self) {
+        let merged =
+            Merged { requests: self.merged.clients, withdrawal: self.shared.withdrawal(), held_up_for: None };
+        let (result, trace) =
+            self.replica.run_plain(&mut self.merged.request, Some(merged), self.label).await;
+        self.shared.end(result, trace);
     }
 }
 
 impl Round {
-    fn new(opened: Instant) -> Round {
-        Round { opened, proposals: Vec::new(), release: None, writes: 0, reported: 0, is_gated: false }
-    }
-
     /// Merges a request into a proposal for its shard. `None` if the shard is on another member, or has no leader.
     fn seat(&mut self, link: &Link, plain: Plain<'_>, label: Label) -> Option<Seat> {
         let group = link.group();
@@ -330,12 +212,6 @@ impl Round {
 impl Drop for LoneWrite<'_> {
     fn drop(&mut self) {
         lock(&self.rounds.state).has_lone_write = false;
-    }
-}
-
-impl Drop for InFlight<'_> {
-    fn drop(&mut self) {
-        self.rounds.answered(Instant::now(), self.pass, 1);
     }
 }
 

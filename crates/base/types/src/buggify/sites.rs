@@ -149,8 +149,6 @@ pub const SITES: &[(&str, &str)] = &[
     ("submitter.check.soon", "time-outs are looked for after a millisecond"),
     ("submitter.errand.later", "an errand waits for the next batch"),
     ("submitter.expire.later", "what is over is given up at the next look only"),
-    ("submitter.hold.for_nothing", "commands wait although few are under way"),
-    ("submitter.hold.not_at_all", "commands do not wait for the proposals before them"),
     ("submitter.leader.not_noticed", "a new leader is no reason to ask again"),
     ("submitter.read.alone", "a read shares no round"),
     ("submitter.read.without_lease", "a read that a lease could serve asks a quorum"),

@@ -14,13 +14,6 @@ use crate::{ReadLevel, Refusal};
 pub struct SubmitterConfig {
     /// A request without an answer is sent again after this long. For large commands, a probe is sent instead.
     pub retry_after: Duration,
-    /// While this many proposals (batches of commands) are in flight, new commands are held back and batched. The default is a
-    /// compromise. If the limit is 1, then eight concurrent clients wait for each other, and each put costs the servers a third more CPU.
-    /// If there is no limit and there are thousands of clients, throughput falls by a sixth (`althing bench put --clients 8` and `2000`,
-    /// three members on two cores).
-    pub proposals_max: usize,
-    /// The longest time for which a proposal in flight holds back new commands.
-    pub hold_max: Duration,
     /// The most bytes of commands in one [`Request::Propose`](crate::Request::Propose). A larger command is proposed alone.
     pub batch_bytes_max: u64,
     /// The buggify points that are enabled: rare but legal behaviour that the simulator provokes.
@@ -34,8 +27,6 @@ impl Default for SubmitterConfig {
     fn default() -> Self {
         SubmitterConfig {
             retry_after: Duration::from_millis(500),
-            proposals_max: 4,
-            hold_max: Duration::from_millis(5),
             batch_bytes_max: 1 << 20,
             buggify: Buggify::default(),
             #[cfg(development)]

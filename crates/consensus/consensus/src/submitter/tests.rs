@@ -56,25 +56,6 @@ fn the_first_attempt_opens_the_session_and_retries_keep_their_numbers() {
 }
 
 #[test]
-fn commands_are_batched_while_the_proposal_window_is_full() {
-    let SubmitterConfig { proposals_max, hold_max, .. } = SubmitterConfig::default();
-    let mut submitter = submitter();
-    for _ in 0..proposals_max {
-        submitter.submit(Time(0), write(b"a"), FAR);
-        assert_eq!(submitter.poll(Time(0)).len(), 1);
-    }
-    let next = proposals_max as u64 + 1;
-    submitter.submit(Time(1), write(b"b"), FAR);
-    submitter.submit(Time(2), write(b"c"), FAR);
-    assert!(submitter.poll(Time(2)).is_empty() && !submitter.has_due());
-    assert!(submitter.deadline() <= Some(Time(0) + hold_max));
-    // Once the first proposal has executed, "b" and "c" are sent together.
-    submitter.executed(SESSION, 0);
-    submitter.executed(SESSION, 1);
-    assert_eq!(proposal(&submitter.poll(Time(3))).1, [(next, 2), (next + 1, 2)]);
-}
-
-#[test]
 fn a_command_is_refused_only_if_no_attempt_can_execute() {
     let mut submitter = submitter();
     let mut outcomes = Vec::new();

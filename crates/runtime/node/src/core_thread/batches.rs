@@ -34,17 +34,14 @@ impl<P: Driven> CoreThread<P> {
         self.note_pauses(now);
         let has_only_writes = !inputs.is_empty() && inputs.iter().all(CoreInput::is_client_write);
         let has_only_progress = !inputs.is_empty() && inputs.iter().all(CoreInput::is_progress);
-        let has_reports = inputs.iter().any(CoreInput::is_apply_report);
         for input in inputs.drain(..) {
             self.input(now, input);
         }
         if self.queue.is_engaged() {
             self.poll_queue(now);
         }
-        // An answered write may let the submitter send one that it has held back.
-        let may_resume_writes = has_reports && self.submitter.needs_poll();
         let is_finished = (has_only_writes && !self.release_writes(now))
-            || (has_only_progress && !may_resume_writes && self.finish_without_flush(now));
+            || (has_only_progress && self.finish_without_flush(now));
         if !is_finished {
             self.timers(now);
             self.finish_batch(now);
@@ -58,7 +55,7 @@ impl<P: Driven> CoreThread<P> {
         }
         self.mailboxes.core.take_if(inputs, |inputs| inputs.iter().all(CoreInput::is_apply_report));
         if !inputs.is_empty() && !self.shared.is_halted() {
-            // Only a write's trace and its batching would notice how long the applying took.
+            // Only a write's trace and the queue would notice how long the applying took.
             let now = if self.writes() > 0 { self.shared.clock.now_with(&mut self.wall) } else { now };
             self.run_batch(now, inputs);
         }
@@ -67,8 +64,7 @@ impl<P: Driven> CoreThread<P> {
 
     /// Whether the report of the running sync would only be noted (`AwaitedSyncIsReported`).
     fn may_defer_sync(&self) -> bool {
-        !self.group_commit.awaits_sync()
-            && self.written > self.gated.durable()
+        self.written > self.gated.durable()
             && self.gated.is_empty()
             && self.apply_gated.is_empty()
             && self.is_serving()
@@ -82,12 +78,11 @@ impl<P: Driven> CoreThread<P> {
     /// Ends a batch without the timers and the flush, if neither has anything to do. Returns whether it did.
     fn finish_without_flush(&mut self, now: Now) -> bool {
         let has_outputs = !self.out.actions.is_empty() || !self.outcomes.is_empty();
-        if self.needs_flush || has_outputs || !self.is_serving() || !self.forwarded.is_empty() {
+        if self.needs_flush || has_outputs || !self.is_serving() {
             return false;
         }
-        let waiting = self.write_batcher.len();
-        self.release_writes(now); // also tells the batcher that its clients have been answered
-        if self.write_batcher.len() < waiting || self.submitter.has_due() {
+        self.release_writes(now);
+        if self.needs_flush || self.submitter.has_due() {
             return false;
         }
         self.dispatch(now); // what has waited for a sync, or for clients' answers (`ClientsBeforePeers`)
@@ -119,7 +114,7 @@ impl<P: Driven> CoreThread<P> {
                 broken.panic();
             }
             let status = self.core.status();
-            self.note_appended(now, &status);
+            self.note_appended(&status);
             if self.lease_reads {
                 // Before any message leaves, so that the lease's slot covers every write that a peer may acknowledge.
                 self.shared.read_lease.publish(self.core.lease_until(now), status.committed);
@@ -157,8 +152,7 @@ impl<P: Driven> Worker for CoreThread<P> {
             self.budget = budget;
             let now = self.shared.clock.now_with(&mut self.wall);
             self.instants.renew(self.shared.clock, now.mono);
-            if let Some((upto, at)) = self.shared.deferred_sync.take() {
-                self.group_commit.synced(at);
+            if let Some(upto) = self.shared.deferred_sync.take() {
                 self.on_durable(now, upto);
             }
             self.run_batch(now, &mut inputs);
@@ -168,6 +162,10 @@ impl<P: Driven> Worker for CoreThread<P> {
             }
             if !self.applying_paused {
                 self.peers.grant_credit();
+            }
+            // Last, because it may run the cores of other shards. This core's own writes become its next batch.
+            if std::mem::take(&mut self.has_answered) {
+                self.open_round.poll();
             }
         }
         self.inputs = inputs;
@@ -197,6 +195,6 @@ impl<P: Driven> Worker for CoreThread<P> {
         // Handles outlive the replica, and must not go on reading by its lease. The core may be broken, so it is not asked for a slot.
         self.shared.read_lease.publish(None, Slot(u64::MAX));
         self.mailboxes.core.discard();
-        self.waiters.stop(&self.peers); // writes still in the batcher get the same answer when their reply is dropped
+        self.waiters.stop(&self.peers); // admitted writes get the same answer when their reply is dropped
     }
 }

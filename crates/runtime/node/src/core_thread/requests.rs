@@ -5,14 +5,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus::{AdminRequest, FaultModel, ReadLevel, Role, Status, SubmitRequest, Submitter, WriteSeq};
 use sim_hooks::{planted, reached};
-use types::{Now, Time};
-use write_queue::Pass;
+use types::{Now, Slot, Time};
+use write_queue::{ClosedRound, Pass};
 
 use super::CoreThread;
 use super::clock_wait::ClockWait;
 use crate::cluster_time::{self, Agreement};
 use crate::driven::Driven;
 use crate::inputs::{AdminReply, ApplyInput, ClientInput, WriteReply};
+use crate::open_round::RoundWrite;
 use crate::pause::SettlingChange;
 use crate::replies::{AdminError, ProposeError, ReadError};
 use crate::shared::Clock;
@@ -43,7 +44,7 @@ impl Write {
 
     pub(super) fn refuse(self, error: ProposeError) {
         if let WriteReply::Client(reply, _) = self.reply {
-            drop(reply.send(Err(error))); // the client may have left
+            reply.send(Err(error));
         }
     }
 
@@ -83,13 +84,14 @@ impl<P: Driven> CoreThread<P> {
         }
         self.submitter.postpone(pause);
         self.waiters.postpone_reads(pause);
-        for write in self.write_batcher.waiting() {
+        for write in &mut self.admitted {
             write.deadline = write.deadline + pause;
         }
     }
 
     pub(super) fn client(&mut self, now: Now, input: ClientInput) {
         match input {
+            ClientInput::Round { round, writes } => self.take_round(now, round, writes),
             ClientInput::Write { body, timeout, reply } => self.write(now, body, timeout, reply),
             ClientInput::Read { timeout, reply } => self.read(now, timeout, ReadReply::Client(reply)),
             ClientInput::Question(ask) => self.question(now, ask),
@@ -119,16 +121,26 @@ impl<P: Driven> CoreThread<P> {
         }
     }
 
+    fn take_round(&mut self, now: Now, round: ClosedRound, writes: Vec<RoundWrite>) {
+        if round.requests > 1 {
+            self.commit_notices.shared();
+        }
+        for mut write in writes {
+            write.depart(round, &self.open_round);
+            self.write(now, write.body, write.timeout, WriteReply::Client(write.recipient, write.merged));
+        }
+    }
+
     pub(super) fn write(&mut self, now: Now, body: Bytes, timeout: Duration, reply: WriteReply) {
         let is_full = self.writes() >= WRITES_OUTSTANDING_MAX;
         let deadline = now.mono + timeout;
         match reply {
             WriteReply::Client(reply, _) if is_full || self.draining => {
                 let error = if is_full { ProposeError::Busy } else { ProposeError::Stopped };
-                drop(reply.send(Err(error))); // the client may have left
+                reply.send(Err(error));
             }
             WriteReply::Client(..) => self.admit_or_queue(now, Write { body, deadline, reply, pass: None }),
-            // The node's own commands skip the batcher: a timer's command can only be abandoned once the submitter has it.
+            // The node's own commands do not wait: a timer's command can only be abandoned once the submitter has it.
             _ => Write { body, deadline, reply, pass: None }.submit(
                 now,
                 self.shared.clock,
@@ -140,41 +152,32 @@ impl<P: Driven> CoreThread<P> {
 
     #[inline]
     pub(super) fn admit(&mut self, now: Now, write: Write) {
-        let requests = write.reply.requests();
-        if requests > 1 {
-            self.commit_notices.merged();
-        }
-        self.group_commit.add(write.body.len());
-        self.write_batcher.add_merged(now.mono, write, requests);
+        self.next_entry.add(now.mono, write.reply.requests(), write.body.len());
+        self.admitted.push(write);
     }
 
-    /// Passes delayed writes to the core and the submitter, unless the group commit or the batcher still holds them.
-    /// Returns `false` if they are held.
+    /// Passes the writes that wait to the core and the submitter, if their entry is due. Returns `false` if they go on waiting.
     pub(super) fn release_writes(&mut self, now: Now) -> bool {
         self.held_until.take_if(|until| *until <= now.mono);
         if self.waits_for_clocks(now) || self.held_until.is_some() {
             return false;
         }
-        if self.group_commit.deadline().is_some() {
-            let Status { durable, committed, .. } = self.core.status();
-            if self.group_commit.holds(now.mono, durable, committed) {
-                return false;
-            }
+        if self.next_entry.is_in_flight() && self.core.status().committed >= self.appended {
+            self.next_entry.handle_committed(now.mono);
         }
-        let is_entry_due = !self.forwarded.is_empty();
-        if is_entry_due {
-            self.needs_flush = true;
-            for input in self.forwarded.drain(..) {
-                self.core.step(now, input, &mut self.out);
-            }
+        if !self.next_entry.is_due(now.mono) {
+            return self.next_entry.is_empty();
         }
-        if self.write_batcher.is_at_rest() {
-            return true;
+        self.next_entry.close(now.mono);
+        self.appended = Slot(u64::MAX); // until the flush has told
+        self.needs_flush = true;
+        for input in self.forwarded.drain(..) {
+            self.core.step(now, input, &mut self.out);
         }
-        for write in self.write_batcher.due(now.mono, self.waiters.writes(), is_entry_due) {
+        for write in self.admitted.drain(..) {
             write.submit(now, self.shared.clock, &mut self.submitter, &mut self.waiters);
         }
-        self.write_batcher.len() == 0
+        true
     }
 
     /// Updates the wait for the other members' clocks, and returns whether it holds requests back.
@@ -192,20 +195,16 @@ impl<P: Driven> CoreThread<P> {
 
     /// When [`release_writes`](CoreThread::release_writes) must run again, if any wait.
     pub(super) fn writes_deadline(&self) -> Option<Time> {
-        let has_writes = self.write_batcher.len() > 0 || !self.forwarded.is_empty();
-        self.held_until
-            .or(self.group_commit.deadline())
-            .filter(|_| has_writes)
-            .or(self.write_batcher.deadline())
+        self.next_entry.due_at().map(|due_at| self.held_until.unwrap_or(due_at))
     }
 
-    /// Starts a group commit if the leader has appended an entry. A sole member has no messages to save, and under BFT the bulk lane to
-    /// the leader carries more than writes, so neither uses group commit.
-    pub(super) fn note_appended(&mut self, now: Now, Status { role, last, membership, .. }: &Status) {
-        if *role == Role::Leader && membership.members.len() > 1 && P::CAPABILITIES.fault == FaultModel::Crash
-        {
-            self.group_commit.appended(now.mono, *last);
-        }
+    /// Notes which commit later writes wait for. Only a leader gets the rounds of several members. A sole member has no messages to save,
+    /// and under BFT the bulk lane to the leader carries more than writes, so their writes wait for no commit.
+    pub(super) fn note_appended(&mut self, Status { role, last, membership, .. }: &Status) {
+        let gathers = *role == Role::Leader
+            && membership.members.len() > 1
+            && P::CAPABILITIES.fault == FaultModel::Crash;
+        self.appended = if gathers { *last } else { Slot::ZERO };
     }
 
     /// Stops retrying the commands whose clients have left (`NoRetryWithoutClient`).
@@ -216,7 +215,7 @@ impl<P: Driven> CoreThread<P> {
 
     /// How many admitted writes have no answer yet.
     pub(super) fn writes(&self) -> usize {
-        self.waiters.writes() + self.write_batcher.len()
+        self.waiters.writes() + self.next_entry.requests()
     }
 
     pub(super) fn read(&mut self, now: Now, timeout: Duration, reply: ReadReply) {

@@ -25,9 +25,12 @@ use crate::state_store::StateStore;
 use crate::toy::ToyBinding;
 
 /// A core whose epoch is set by its messages. It leads in odd epochs.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct Scripted {
     epoch: u64,
+    /// The end of its log, and what is committed of it.
+    last: Slot,
+    committed: Slot,
     flushes: usize,
     /// The commands that were proposed to it, each with its epoch at the time.
     proposed: Vec<(u64, Command)>,
@@ -55,7 +58,7 @@ impl Protocol for Scripted {
         _: Now,
         _: &mut Out<Scripted>,
     ) -> Scripted {
-        Scripted { epoch: 0, flushes: 0, proposed: Vec::new() }
+        Scripted::default()
     }
 
     fn step(&mut self, _: Now, input: Input<Scripted>, out: &mut Out<Scripted>) {
@@ -97,17 +100,19 @@ impl Consensus for Scripted {
         Capabilities { fault: FaultModel::Crash, reads: &[], reconfigure: &[], extras: &[] };
 
     fn status(&self) -> Status {
+        // Only a test that gives it a log needs a group.
+        let members = [NodeId(1), NodeId(2)].into_iter().filter(|_| self.last > Slot::ZERO);
         Status {
             role: self.role(),
             epoch: Epoch::of(self.epoch),
             leader: None,
             first: Slot(1),
-            last: Slot(0),
+            last: self.last,
             durable: Slot(0),
-            committed: Slot(0),
+            committed: self.committed,
             applied: Slot(0),
             checkpoint: Slot(0),
-            membership: Membership::default().into(),
+            membership: Membership::of(members).into(),
         }
     }
 
@@ -179,7 +184,7 @@ fn thread() -> CoreThread<Scripted> {
         is_removed: false,
         known: Membership::default(),
     };
-    let core = Scripted { epoch: 0, flushes: 0, proposed: Vec::new() };
+    let core = Scripted::default();
     let shared =
         Arc::new(Shared::new(identity, None, Clock::start(), StateStore::Nowhere, None, core.status()));
     let me = Hello {
@@ -209,6 +214,7 @@ fn thread() -> CoreThread<Scripted> {
         out: Out::default(),
         heartbeat_interval: Duration::from_millis(100),
         submitter: Submitter::new(SessionId(1), SubmitterConfig::default()),
+        open_round: OpenRound::new(Arc::new(scheduler::Scheduler::start(4).unwrap())),
         outbox: Outbox::new(peers.clone()),
         peers,
         mailboxes: Mailboxes {
@@ -228,6 +234,11 @@ fn thread() -> CoreThread<Scripted> {
 /// A message that moves the core to this epoch.
 fn new_epoch(epoch: u64) -> CoreInput<Scripted> {
     CoreInput::Recv { from: NodeId(2), message: epoch }
+}
+
+/// The same message, as a follower's writes.
+fn forwarded(epoch: u64) -> CoreInput<Scripted> {
+    CoreInput::Forwarded { from: NodeId(2), message: epoch, bytes: 1 }
 }
 
 /// The command with which the leader of `epoch` revokes an expired lease.
@@ -313,7 +324,7 @@ fn a_command_that_waited_in_the_inbox_through_a_pause_is_not_proposed_for_a_clie
     thread.batch(0, [new_epoch(1)]);
     thread.shared.pauses.set_source(Box::new(|| true));
     let (reply, answer) = oneshot::channel();
-    let reply = WriteReply::Client(reply, None);
+    let reply = WriteReply::Client(reply.into(), None);
     let write =
         ClientInput::Write { body: Bytes::from_static(REVOKE), timeout: Duration::from_secs(3), reply };
 
@@ -327,17 +338,16 @@ fn a_command_that_waited_in_the_inbox_through_a_pause_is_not_proposed_for_a_clie
 /// The scripted core shows the last message that it got as its epoch.
 #[test]
 fn a_leader_drops_what_was_forwarded_during_its_pause_and_not_while_it_was_only_idle() {
-    let forwarded = |message| vec![CoreInput::Forwarded { from: NodeId(2), message, bytes: 1 }];
     for (was_paused, taken) in [(true, 1), (false, 3)] {
         let mut thread = thread();
         thread.batch(0, [new_epoch(1)]);
         thread.shared.pauses.set_source(Box::new(move || was_paused));
 
-        thread.run_batch(at(20_000), &mut forwarded(3));
+        thread.run_batch(at(20_000), &mut vec![forwarded(3)]);
         thread.run_batch(at(20_300), &mut Vec::new());
         assert_eq!(thread.core.epoch, taken);
 
-        thread.run_batch(at(20_500), &mut forwarded(5));
+        thread.run_batch(at(20_500), &mut vec![forwarded(5)]);
         thread.run_batch(at(20_510), &mut Vec::new());
         assert_eq!(thread.core.epoch, 5, "the follower's next attempt is taken");
     }
@@ -350,7 +360,7 @@ fn a_merged_command_is_retried_as_the_empty_one_once_one_of_its_clients_has_left
         let (mut thread, withdrawal) = (thread(), Withdrawal::default());
         let (reply, _answer) = oneshot::channel();
         let reply = WriteReply::Client(
-            reply,
+            reply.into(),
             Some(Merged { requests: 3, withdrawal: withdrawal.clone(), held_up_for: None }),
         );
         let write = ClientInput::Write { body: "merged".into(), timeout: Duration::from_secs(3), reply };
@@ -389,10 +399,10 @@ fn progress_skips_the_flush_only_if_nothing_waits_for_it() {
     assert!(!skips(report(), |it| {
         it.read(at(1), Duration::from_secs(1), ReadReply::Client(oneshot::channel().0));
     }));
-    assert!(!skips(report(), |it| it.forwarded.push(Input::Timer)), "a follower's command waits");
+    assert!(!skips(report(), |it| it.input(at(1), forwarded(1))), "a follower's command waits");
     assert!(!skips(report(), |it| it.draining = true));
     assert!(!skips(sync(ROUTINE_WRITE), |it| {
-        let reply = WriteReply::Client(oneshot::channel().0, None);
+        let reply = WriteReply::Client(oneshot::channel().0.into(), None);
         it.write(at(1), Bytes::new(), Duration::from_secs(1), reply);
     }));
 }
@@ -407,7 +417,7 @@ fn the_report_of_a_sync_is_deferred_only_while_nothing_waits_for_it() {
         thread.work(BlockingBudget::Short);
         change(&mut thread);
         thread.work(BlockingBudget::Short);
-        let is_deferred = thread.shared.deferred_sync.defer(seq, Time(0));
+        let is_deferred = thread.shared.deferred_sync.defer(seq);
         assert_eq!(thread.shared.deferred_sync.is_pending(), is_deferred);
         thread.work(BlockingBudget::Short);
         assert_eq!(thread.gated.durable() == seq, is_deferred, "the next batch takes the report");
@@ -417,13 +427,6 @@ fn the_report_of_a_sync_is_deferred_only_while_nothing_waits_for_it() {
     assert!(!is_deferred(ROUTINE_WRITE.next(), |_| ()), "the core asks for it");
     assert!(!is_deferred(ROUTINE_WRITE, |it| it.queue_for_apply(committed(1, put(1)), ROUTINE_WRITE)));
     assert!(is_deferred(ROUTINE_WRITE, |it| it.mailboxes.core.post(new_epoch(1))), "a leader defers too");
-    let after_a_slow_commit = |it: &mut CoreThread<Scripted>| {
-        let much_later = at(3_600_000).mono;
-        it.group_commit.appended(Time(0), Slot(1));
-        it.group_commit.holds(much_later, Slot(1), Slot(1));
-        it.group_commit.appended(much_later, Slot(2));
-    };
-    assert!(!is_deferred(ROUTINE_WRITE, after_a_slow_commit), "the sync sets a timer");
     assert!(!is_deferred(ROUTINE_WRITE, |it| it.draining = true));
 }
 
@@ -517,7 +520,11 @@ fn with_a_waiting_client()
     thread.batch(0, [new_epoch(2)]);
     thread.batch(
         1,
-        [CoreInput::Client(ClientInput::Write { body, timeout, reply: WriteReply::Client(reply, None) })],
+        [CoreInput::Client(ClientInput::Write {
+            body,
+            timeout,
+            reply: WriteReply::Client(reply.into(), None),
+        })],
     );
     thread.batch(10, []);
     (thread, answer)
@@ -566,33 +573,40 @@ fn a_revoke_is_not_tried_elsewhere() {
     assert_eq!(thread.revoked_in(), [1]);
 }
 
-/// The scripted core answers nothing, so forty writes stay in flight and the batcher delays the next one.
+/// It goes on when that entry is committed, or when it has waited long enough.
 #[test]
-fn a_write_that_waits_for_company_goes_on_in_time_and_a_revoke_does_not_wait() {
+fn a_write_waits_for_the_leaders_entry_in_flight_and_a_revoke_does_not() {
     let write = |body| {
-        let reply = WriteReply::Client(oneshot::channel().0, None);
+        let reply = WriteReply::Client(oneshot::channel().0.into(), None);
         CoreInput::Client(ClientInput::Write { body, timeout: Duration::from_secs(3), reply })
     };
     let is_proposed =
         |thread: &CoreThread<Scripted>| thread.core.proposed.iter().any(|(_, it)| it.body == "late");
-    let mut thread = thread();
-    thread.batch(0, [new_epoch(1)]);
-    thread.batch(1, (0..40).map(|_| write("early".into())));
-    thread.batch(2, [write("late".into()), revoke(1)]);
-    assert_eq!((is_proposed(&thread), thread.revoked_in()), (false, vec![1]));
-    assert_eq!(thread.shared.metrics.proposals_pending.get(), 42);
-    assert!(thread.wakes_at().is_some_and(|at| at <= Instant::now() + Duration::from_millis(7)));
-    thread.batch(7, []);
-    assert!(is_proposed(&thread));
+    for (ms, committed) in [(3, Slot(1)), (6, Slot(0))] {
+        let mut thread = thread();
+        thread.batch(0, [new_epoch(1)]);
+        thread.core.last = Slot(1);
+        thread.batch(1, [write("early".into())]);
+        assert_eq!(thread.writes_deadline(), None, "nothing waits");
+
+        thread.batch(2, [write("late".into()), revoke(1)]);
+        assert_eq!((is_proposed(&thread), thread.revoked_in()), (false, vec![1]));
+        assert_eq!(thread.shared.metrics.proposals_pending.get(), 3);
+        assert!(thread.wakes_at().is_some_and(|at| at <= Instant::now() + Duration::from_millis(6)));
+
+        thread.core.committed = committed;
+        thread.batch(ms, []);
+        assert!(is_proposed(&thread));
+    }
 }
 
 #[test]
 fn a_forwarded_message_waits_for_the_entry_in_flight_and_wakes_the_thread_in_time() {
     let mut thread = thread();
     thread.batch(0, [new_epoch(1)]);
-    thread.group_commit.appended(at(1).mono, Slot(1));
-    assert_eq!(thread.writes_deadline(), None, "nothing waits");
-    thread.batch(2, [CoreInput::Forwarded { from: NodeId(2), message: 3, bytes: 1 }]);
+    thread.core.last = Slot(1);
+    thread.batch(1, [forwarded(1)]);
+    thread.batch(2, [forwarded(3)]);
     assert_eq!((thread.core.epoch, thread.writes_deadline()), (1, Some(at(6).mono)));
     thread.batch(6, []);
     assert_eq!((thread.core.epoch, thread.writes_deadline()), (3, None));
@@ -621,7 +635,11 @@ fn peers_wait_only_for_an_answer_that_is_about_to_be_given() {
     let do_peers_wait = |change: fn(&mut CoreThread<Scripted>)| {
         let mut thread = thread();
         thread.batch(0, [new_epoch(1)]);
-        thread.waiters.add_write(1, WriteReply::Client(oneshot::channel().0, None), trace_spans::Tick(0));
+        thread.waiters.add_write(
+            1,
+            WriteReply::Client(oneshot::channel().0.into(), None),
+            trace_spans::Tick(0),
+        );
         thread.budget = BlockingBudget::Medium;
         thread.apply = vec![committed(1, put(1))];
         change(&mut thread);
@@ -654,7 +672,7 @@ fn a_follower_wakes_its_disk_before_it_applies_unless_a_client_waits() {
         workers[0]
     };
     let with_a_client = |it: &mut CoreThread<Scripted>| {
-        it.waiters.add_write(1, WriteReply::Client(oneshot::channel().0, None), trace_spans::Tick(0));
+        it.waiters.add_write(1, WriteReply::Client(oneshot::channel().0.into(), None), trace_spans::Tick(0));
     };
     assert_eq!(first_worker(|_| ()), "disk");
     assert_eq!(first_worker(with_a_client), "apply");

@@ -75,8 +75,6 @@ pub(crate) fn fault_free(nodes: u64) -> Setup {
             keep_entries: 50,
             chunk_bytes: 500,
             batch_bytes: 1 << 20,
-            proposals: 4,
-            hold: Duration::ZERO,
             apply_entries: 64,
             cache_bytes: 500,
             quiesce_after: None,
