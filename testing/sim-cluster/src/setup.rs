@@ -202,6 +202,12 @@ impl Setup {
         }
         flags.extend(self.has_service(crate::services::NODE_NAMES).then(|| "--strict-consul".to_owned()));
         flags.extend(self.has_service(outside::SERVICE).then(|| format!("--backup-to={}", outside::SHARE)));
+        // So that the calls of sagas queue. These two services would take the wait for a fault.
+        let is_timed = self.has_service("hung-backends") || self.has_service("short-steps");
+        if self.has(Feature::Knobs) && self.has_service("sagas") && !is_timed {
+            let calls = rng_of(self.seed, "calls of sagas").between(1, workloads::sagas::HELD);
+            flags.push(format!("--saga-calls-per-destination={calls}"));
+        }
         flags.extend(self.forks.flags());
         flags
     }

@@ -128,7 +128,7 @@ test("in every protocol, the command repeats the run, and a crash at time T chan
       }
       assert.equal(await page.locator(".pane h2").textContent(), protocol);
       await screenshot(page, `lab-${protocol}`);
-      const tracesLogsAndTimers = !["pow", "balancer", "archive", "queue", "tx-recovery"].includes(protocol);
+      const tracesLogsAndTimers = !["pow", "balancer", "archive", "queue", "tx-recovery", "saga-queue"].includes(protocol);
       // No saga is open at this moment, so its coordinator has no timer.
       assert.equal(await page.locator(".timer").count() > 0, tracesLogsAndTimers && protocol !== "saga", "timers are shown");
       assert.equal(await page.locator(".cell").count() > 0, tracesLogsAndTimers, "logs are shown");
