@@ -2,6 +2,10 @@
 //!
 //! Each archive in `testing/e2e/released/` holds the data directories of one cluster, and what the released build answered to
 //! [`READS`] before it was stopped. Archives are never rewritten; a new release adds a folder of its own with `--write`.
+//!
+//! The services' data, backups and archives are in `testing/e2e/clients/released/`, with the databases' marker tables.
+
+mod markers;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -40,9 +44,22 @@ const COMPACTED: u32 = 40;
 /// Whether to check archives or to write them.
 #[derive(clap::Args)]
 pub struct ReleasedOptions {
+    /// What to check
+    #[arg(value_enum, default_values = ["etcd"], conflicts_with = "write")]
+    parts: Vec<Part>,
     /// Write archives with the build that --althing names into this new folder, such as testing/e2e/released/COMMIT
     #[arg(long, value_name = "FOLDER")]
     write: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Part {
+    /// Keys, history, leases and users, under every protocol
+    Etcd,
+    /// Every service's data opens with one of three members dead, and its backup and archive restore
+    Services,
+    /// The marker tables in PostgreSQL and MariaDB
+    Markers,
 }
 
 /// Checks every archive, or writes new ones.
@@ -54,6 +71,21 @@ pub fn run(althing: &Althing, options: &ReleasedOptions) -> anyhow::Result<()> {
         fs::create_dir(folder).with_context(|| format!("cannot create {}", folder.display()))?;
         return shapes().try_for_each(|shape| write(&shape, althing, &shape.archive(folder)));
     }
+    options.parts.iter().try_for_each(|part| match part {
+        Part::Etcd => check_etcd(althing),
+        Part::Services => check_services(althing),
+        Part::Markers => tokio::runtime::Runtime::new()?.block_on(markers::run(althing)),
+    })
+}
+
+fn check_services(althing: &Althing) -> anyhow::Result<()> {
+    let script = tools::scripts_dir().join("clients/released/main.py");
+    let status = Command::new("python3").arg("-B").arg(script).arg(&althing.binary).status()?;
+    ensure!(status.success(), "`released services` ended with {status}");
+    Ok(())
+}
+
+fn check_etcd(althing: &Althing) -> anyhow::Result<()> {
     let mut opened = 0;
     for release in fs::read_dir(tools::scripts_dir().join("released"))? {
         let folder = release?.path();

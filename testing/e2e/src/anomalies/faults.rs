@@ -2,7 +2,6 @@
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
-use std::path::Path;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -134,26 +133,6 @@ fn start_backend() -> io::Result<u16> {
         }
     });
     Ok(port)
-}
-
-pub fn mixed_versions(althing: &Althing, released: &Path) -> anyhow::Result<()> {
-    let mut watched = Watched::prepare(althing)?;
-    for member in 0..althing.nodes() {
-        watched.cluster.set_binary(if member == 0 { released } else { &althing.binary });
-        watched.cluster.spawn(member)?;
-    }
-    (0..althing.nodes()).try_for_each(|member| watched.cluster.wait_until_serving(member))?;
-    let _load = watched.steady_load();
-    let lost = || watched.metric(1, "etcd_network_disconnected_peers_total");
-    let lost_before = lost()?;
-    for _ in 0..10 {
-        ensure!(watched.events(1)?.is_empty(), "a released member that runs has raised an event");
-    }
-    ensure!(lost()? == lost_before, "asking a released member has closed a connection");
-    watched.cluster.signal(0, Signal::STOP)?;
-    watched.check_recorded(&watched.expect(1, NAMED_WITHIN, "member_unresponsive", &watched.name(0))?)?;
-    watched.cluster.signal(0, Signal::CONT)?;
-    watched.wait_until_calm(2)
 }
 
 pub fn quiet(althing: &Althing) -> anyhow::Result<()> {

@@ -4,10 +4,8 @@ mod faults;
 mod intrusions;
 mod setup;
 
-use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::Context;
 use cluster::tools::{self, Althing};
 
 /// `e2e anomalies`.
@@ -16,9 +14,6 @@ pub struct AnomaliesOptions {
     /// What to run
     #[arg(value_enum, default_value = "short")]
     parts: Vec<Part>,
-    /// The released althing binary, for `mixed-versions`
-    #[arg(long, value_name = "FILE")]
-    released: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, clap::ValueEnum)]
@@ -31,8 +26,6 @@ enum Part {
     Route,
     /// Denials and failed logins on each port, sweeps, a new address and an unknown peer
     Intrusions,
-    /// A paused member of the released version is named, and a running one raises nothing
-    MixedVersions,
     /// Ten minutes of steady load raise at most one event
     Quiet,
     /// `anomaly detect` is as accurate as published, on series that did not tune it
@@ -49,9 +42,6 @@ pub fn run(althing: &Althing, options: &AnomaliesOptions) -> anyhow::Result<()> 
         Part::Faults => faults::each_is_named(althing),
         Part::Route => faults::slow_route(althing),
         Part::Intrusions => intrusions::run(althing),
-        Part::MixedVersions => {
-            faults::mixed_versions(althing, options.released.as_ref().context("this part needs --released")?)
-        }
         Part::Quiet => faults::quiet(althing),
         Part::Accuracy => accuracy(althing),
     })

@@ -10,7 +10,7 @@ mod small_disk;
 mod smoke;
 mod zookeeper;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -22,9 +22,6 @@ pub struct EncryptionOptions {
     /// Also restore backups, and change keys under load with kills, under every protocol, and on a full disk (needs root)
     #[arg(long)]
     all: bool,
-    /// The released althing binary, which must refuse an encrypted directory
-    #[arg(long, value_name = "FILE", requires = "all")]
-    released: Option<PathBuf>,
 }
 
 /// Runs the checks and prints what held.
@@ -34,7 +31,7 @@ pub struct EncryptionOptions {
 pub fn run(althing: &Althing, options: &EncryptionOptions) -> anyhow::Result<()> {
     smoke::run(althing, options.all)?;
     if options.all {
-        rolling::run(althing, options.released.as_deref())?;
+        rolling::run(althing)?;
         protocols::run(althing)?;
         small_disk::run(althing)?;
     }

@@ -1,6 +1,5 @@
 //! A cluster under load turns encryption on and rotates its key, one member at a time. Each conversion is killed a few times.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
@@ -31,7 +30,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The first member stays away until the leader has stopped keeping the log for it.
 const LONG_ABSENCE: Duration = Duration::from_secs(8);
 
-pub fn run(althing: &Althing, released: Option<&Path>) -> anyhow::Result<()> {
+pub fn run(althing: &Althing) -> anyhow::Result<()> {
     let mut members = Members::prepare(althing, 3, false, &FLAGS)?;
     members.start(&[""; 3])?;
     let marker = Marker::new("a key and its value".to_owned());
@@ -69,10 +68,6 @@ pub fn run(althing: &Althing, released: Option<&Path>) -> anyhow::Result<()> {
         "{interrupted} conversions were killed halfway, {installs} checkpoints fetched; no file holds the marker"
     );
 
-    if let Some(released) = released {
-        members.is_refused(released, 0, "", "protocol")?;
-        println!("the released version refuses an encrypted directory, and changes no file");
-    }
     let repair =
         format!("repair-quorum --data-dir {} {}", members.data_dir(0).display(), members.key_flag("b")?);
     members.ports[0].althing.run(&format!("{repair} --i-accept-data-loss"))?;

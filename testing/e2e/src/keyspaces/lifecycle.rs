@@ -26,14 +26,6 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
 }
 
 fn refusals_change_nothing(cluster: &Cluster) -> anyhow::Result<()> {
-    // A new cluster raises its version just after it starts to serve, and that rewrites the identity file.
-    eventually(|| {
-        ensure!(
-            cluster.nodes[0].log_since_start().contains("a new version is active"),
-            "no version is active"
-        );
-        Ok(())
-    })?;
     let identity = || std::fs::read(cluster.nodes[0].data_dir.join("member/identity"));
     let before = identity()?;
     for (line, reason) in [

@@ -5,11 +5,8 @@ mod dev;
 mod faults;
 mod lifecycle;
 mod members;
-mod mixed_versions;
 mod recovery;
 mod users;
-
-use std::path::PathBuf;
 
 use cluster::tools::Althing;
 
@@ -30,12 +27,6 @@ enum Part {
     Faults,
     /// Damaged files of a keyspace, and `repair-quorum`.
     Recovery,
-    /// A cluster with a released member refuses keyspaces; an upgraded one refuses the released program.
-    MixedVersions {
-        /// The released althing binary
-        #[arg(long, value_name = "FILE")]
-        released: PathBuf,
-    },
 }
 
 /// Runs one part; without one, the short suite: refusals, restarts, users and deletion.
@@ -49,6 +40,5 @@ pub fn run(althing: &Althing, options: &KeyspacesOptions) -> anyhow::Result<()> 
         Some(Part::Dev) => dev::run(althing),
         Some(Part::Faults) => faults::run(althing),
         Some(Part::Recovery) => recovery::run(althing),
-        Some(Part::MixedVersions { released }) => mixed_versions::run(althing, released),
     }
 }

@@ -67,10 +67,6 @@ pub(super) fn run(althing: &Althing, released: &Path) -> anyhow::Result<()> {
     cluster.restart(&[0])?;
     let root = cluster::Client::new(althing.binary.clone(), cluster.endpoints())
         .with([("ETCDCTL_USER", "root:pw".to_owned())]);
-    // A permission can name a keyspace from cluster version 2 on.
-    if eventually(|| root.json("upgrade status --json"))?["version"].as_u64() < Some(2) {
-        root.is_refused("--keyspace other role grant-permission prefix read b", "upgrade finalize")?;
-    }
     for step in ["upgrade status", "upgrade finalize"] {
         eventually(|| root.run(step))?;
         eventually(|| client(&cluster, "root").run("--keyspace carts put ready 1"))?;

@@ -1,4 +1,4 @@
-//! A rolling upgrade and downgrade of a cluster that serves only etcd, as every release can.
+//! A rolling upgrade and downgrade of a cluster that serves only etcd.
 //!
 //! Two kinds of client run meanwhile. Ours record a history, which shows that no acknowledged write is lost. `etcdctl check perf`
 //! is etcd's Go client with all members as endpoints, and must not see one failed request.

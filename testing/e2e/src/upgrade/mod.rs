@@ -1,8 +1,7 @@
-//! Upgrades from a released version, under load.
+//! Upgrades from the last release, under load.
 
 mod balancer;
 mod etcd;
-mod gates;
 mod loads;
 mod mirrored;
 mod open_work;
@@ -29,7 +28,7 @@ pub struct UpgradeOptions {
 
 #[derive(Clone, Copy, clap::ValueEnum)]
 enum Part {
-    /// Forward and back with etcd's clients, of which etcdctl may see no failed request; for every release
+    /// Forward and back with etcd's clients, of which etcdctl may see no failed request
     Etcd,
     /// With every service under load: forward, back, forward, and `upgrade finalize` while members are killed
     Services,

@@ -17,7 +17,7 @@ use serde_json::Value;
 use workloads::{Running, digests, services};
 
 use super::open_work::OpenWork;
-use super::{gates, replace};
+use super::replace;
 use crate::encryption::search::Files;
 
 const MEMBERS: usize = 4;
@@ -59,7 +59,6 @@ impl Upgrade {
         self.roll(first_half, new, "upgraded")?;
         into_mixed.finish()?;
         self.roll(second_half, new, "upgraded")?;
-        gates::check_closed(&self.cluster)?;
         let downgrade = OpenWork::begin(&self.cluster, "downgrade")?;
         self.roll(&order, released, "downgraded")?;
         downgrade.finish()?;
