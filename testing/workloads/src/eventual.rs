@@ -1,4 +1,4 @@
-//! An eventual keyspace with strict quorums that overlap: keys are set, every other one is deleted, and a counter counts.
+//! An eventual keyspace with strict quorums that overlap: keys are set, every other one is deleted, a counter counts, and a set is counted.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,6 +28,11 @@ pub struct History {
     missed: Vec<u64>,
     increments: u64,
     increments_sent: u64,
+    /// The bounds of the set's size. They differ by the writes whose outcome is unknown.
+    members_min: u64,
+    members_max: u64,
+    /// Sizes outside those bounds.
+    miscounts: Vec<String>,
     /// By member: the keys and the counter.
     found: Vec<(BTreeSet<u64>, u64)>,
 }
@@ -50,6 +55,7 @@ impl Workload for Eventual {
         let History { kept, deleted, missed, increments, increments_sent, .. } = history;
         ensure!(!kept.is_empty(), "no write was acknowledged");
         ensure!(missed.is_empty(), "quorum reads missed acknowledged writes: {missed:?}");
+        ensure!(history.miscounts.is_empty(), "the set was miscounted: {:?}", history.miscounts);
         for (keys, counter) in &history.found {
             ensure!(kept.is_subset(keys), "acknowledged writes are lost: {:?}", kept - keys);
             ensure!(deleted.is_disjoint(keys), "deleted keys are back: {:?}", deleted & keys);
@@ -75,6 +81,7 @@ impl History {
         self.increments_sent += 1;
         connection.call("incr counter")?;
         self.increments += 1;
+        self.count_set(connection, number)?;
         let Some(old) = number.checked_sub(LAG).filter(|old| self.kept.contains(old)) else { return Ok(()) };
         if old.is_multiple_of(2) {
             self.kept.remove(&old);
@@ -82,6 +89,24 @@ impl History {
             self.deleted.insert(old);
         } else if !has(connection, old)? {
             self.missed.push(old);
+        }
+        Ok(())
+    }
+
+    /// Adds a member, removes every third again, and counts them.
+    fn count_set(&mut self, connection: &mut Connection, number: u64) -> anyhow::Result<()> {
+        self.members_max += 1;
+        connection.call(&format!("sadd members {number}"))?;
+        if number.is_multiple_of(3) {
+            connection.call(&format!("srem members {number}"))?;
+            self.members_max -= 1;
+        } else {
+            self.members_min += 1;
+        }
+        let count: u64 = connection.call("scard members")?.parse()?;
+        let bounds = self.members_min..=self.members_max;
+        if !bounds.contains(&count) {
+            self.miscounts.push(format!("{count} instead of {bounds:?} in round {number}"));
         }
         Ok(())
     }

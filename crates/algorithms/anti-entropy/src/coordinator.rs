@@ -6,6 +6,7 @@ use bytes::Bytes;
 use types::Time;
 
 use crate::config::{KEY_BYTES_MAX, PENDING_REQUESTS_MAX, Quorums};
+use crate::count::CountReads;
 use crate::journal::StoreError;
 use crate::local::Local;
 use crate::message::Sender;
@@ -25,16 +26,17 @@ pub(crate) struct Coordinator {
     timers: BTreeSet<(Time, u64)>,
     /// The part of `timers` whose operations have replied.
     lingering: BTreeSet<(Time, u64)>,
+    pub counts: CountReads,
 }
 
 impl Coordinator {
     /// How many requests have no reply yet.
     pub fn len(&self) -> usize {
-        self.operations.len() - self.lingering.len()
+        self.operations.len() - self.lingering.len() + self.counts.len()
     }
 
     pub fn next_timeout(&self) -> Option<Time> {
-        self.timers.first().map(|(due, _)| *due)
+        self.timers.first().map(|(due, _)| *due).into_iter().chain(self.counts.next_timeout()).min()
     }
 
     /// The keys of which an operation holds values that it may still send.
@@ -50,7 +52,13 @@ impl Coordinator {
         request: Request,
     ) -> Result<(), StoreError> {
         let exchange = local.new_exchange();
-        match self.check(local, client, request).and_then(|plan| Operation::start(local, exchange, plan)) {
+        let counted_kind = request.scope.counted_kind().filter(|_| request.update.is_none());
+        let plan = self.check(local, client, request);
+        if let (Ok(plan), Some(kind)) = (&plan, counted_kind) {
+            self.counts.start(local, client, plan.key.clone(), kind, plan.r);
+            return Ok(());
+        }
+        match plan.and_then(|plan| Operation::start(local, exchange, plan)) {
             Ok(operation) => self.keep(exchange, operation),
             Err(error) => local.outbox.reply(client, Err(error)),
         }
@@ -63,6 +71,7 @@ impl Coordinator {
     }
 
     pub fn handle_timeout(&mut self, local: &mut Local) -> Result<(), StoreError> {
+        self.counts.handle_timeout(local);
         let due: Vec<u64> =
             self.timers.range(..=(local.now.mono, u64::MAX)).map(|(_, exchange)| *exchange).collect();
         due.into_iter().try_for_each(|exchange| self.step(exchange, |operation| operation.on_due(local)))

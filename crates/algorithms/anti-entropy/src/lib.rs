@@ -33,6 +33,7 @@
 mod config;
 mod context;
 mod coordinator;
+mod count;
 mod counter;
 mod duplicates;
 mod editor;

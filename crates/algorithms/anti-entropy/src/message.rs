@@ -4,6 +4,8 @@ use bytes::Bytes;
 use types::{NodeId, wire_fields};
 
 use crate::config::{KEY_BYTES_MAX, SENT_RECORD_BYTES_MAX};
+use crate::count::NameCount;
+use crate::entry::Kind;
 use crate::part::{Part, Selection};
 use crate::record::Record;
 use crate::tree::Range;
@@ -85,6 +87,15 @@ pub(crate) enum Body {
         key: Bytes,
         part: Part,
         hint_for: Option<NodeId>,
+    },
+
+    /// Asks how many members or fields a key of this type has: see `count`.
+    FetchCount {
+        key: Bytes,
+        kind: Kind,
+    },
+    FetchedCount {
+        count: Option<NameCount>,
     },
 
     Hints {
@@ -215,6 +226,8 @@ impl Message {
             Body::Fetched { .. } | Body::FetchedPart { .. } => "Fetched",
             Body::Apply { .. } | Body::ApplyPart { .. } => "Apply",
             Body::Applied { .. } | Body::AppliedPart { .. } => "Applied",
+            Body::FetchCount { .. } => "FetchCount",
+            Body::FetchedCount { .. } => "FetchedCount",
             Body::Refused { .. } => "Refused",
             Body::Store { .. } | Body::StorePart { .. } => "Store",
             Body::Stored {} => "Stored",
@@ -266,6 +279,8 @@ impl Message {
                 | Body::StoredUncounted {}
                 | Body::FetchPart { .. }
                 | Body::FetchedPart { .. }
+                | Body::FetchCount { .. }
+                | Body::FetchedCount { .. }
                 | Body::ApplyPart { .. }
                 | Body::AppliedPart { .. }
                 | Body::StorePart { .. }
@@ -373,4 +388,6 @@ types::wire_enum!(Body as "message" {
     30 => StorePart { key, part, hint_for },
     31 => ListClocks { keys },
     32 => Clocks { clocks },
+    33 => FetchCount { key, kind },
+    34 => FetchedCount { count },
 });

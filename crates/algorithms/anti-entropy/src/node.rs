@@ -8,6 +8,7 @@ use types::{NodeId, Now, Time, planted};
 
 use crate::config::Config;
 use crate::coordinator::Coordinator;
+use crate::count;
 use crate::duplicates::RecentUpdates;
 use crate::heavy::HeavyKeys;
 use crate::hints::Hints;
@@ -269,6 +270,11 @@ impl Node {
             Body::FetchPart { key, selection } => replica::on_fetch(local, from, key, Some(&selection)),
             Body::FetchedPart { part, .. } => self.coordinator.on_fetched_part(local, from, part),
             Body::Fetched { record, .. } => self.coordinator.on_fetched(local, from, &record),
+            Body::FetchCount { key, kind } => count::on_fetch(local, from, &key, kind),
+            Body::FetchedCount { count } => {
+                self.coordinator.counts.on_fetched(local, from, count);
+                Ok(())
+            }
             Body::Apply { key, seen, update, hint_for } => {
                 replica::on_apply(local, from, key, (&seen, None), &update, hint_for)
             }

@@ -467,7 +467,7 @@ impl Operation {
             // The key may have been reported absent before a restart.
             let is_in_doubt =
                 self.writes_needed == 0 && record.is_due(local.expiry.latest.unwrap_or(local.now.wall));
-            let response = Response { record, context, changed };
+            let response = Response { record, context, changed, count: None };
             self.reply(local, if is_in_doubt { Err(RequestError::UncheckedClock) } else { Ok(response) });
         }
     }

@@ -36,6 +36,8 @@ pub enum Planted {
     WritesWithUncheckedClock,
     /// A replica applies each copy of an update that the network has duplicated.
     AppliesDuplicates,
+    /// The first replica that answers decides how many members a set has.
+    CountsAtOneReplica,
 }
 
 include!("../../planted.rs");

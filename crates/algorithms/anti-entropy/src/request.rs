@@ -27,7 +27,7 @@ pub struct Request {
     pub w: Option<u8>,
 }
 
-/// What a read needs of a key. The response may hold more. It always has the key's deadline.
+/// What a read needs of a key. The response may hold more. Except for a count, it always has the key's deadline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Scope {
     /// All of it.
@@ -38,13 +38,26 @@ pub enum Scope {
     Members(Vec<Bytes>),
     /// Likewise, these fields of a hash.
     Fields(Vec<Bytes>),
+    /// How many members a set has, as [`Response::count`]. All members of the ring must be at cluster version 8.
+    MemberCount,
+    /// Likewise, how many fields a hash has.
+    FieldCount,
 }
 
 impl Scope {
+    /// The type whose members or fields it counts.
+    pub(crate) fn counted_kind(&self) -> Option<Kind> {
+        match self {
+            Scope::MemberCount => Some(Kind::Set),
+            Scope::FieldCount => Some(Kind::Hash),
+            _ => None,
+        }
+    }
+
     /// `None` if the whole key is read.
     pub(crate) fn into_selection(self) -> Option<Selection> {
         let (kind, names) = match self {
-            Scope::Whole => return None,
+            Scope::Whole | Scope::MemberCount | Scope::FieldCount => return None,
             Scope::Outline => (None, Vec::new()),
             Scope::Members(names) => (Some(Kind::Set), names),
             Scope::Fields(names) => (Some(Kind::Hash), names),
@@ -67,7 +80,7 @@ impl Request {
 }
 
 /// The answer to a request that reached its quorum.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Response {
     /// What the key holds, after the update if there was one. See [`Record::siblings`] and [`Record::value`].
     /// After an update of members or fields, and after a read with a [`Scope`], it may lack all others.
@@ -77,6 +90,8 @@ pub struct Response {
     pub context: Bytes,
     /// How many keys (0 or 1), members or fields the update created or removed, as far as the writing replica knew.
     pub changed: u64,
+    /// All that the response to a count has. `None` if only a read of the whole key can tell.
+    pub count: Option<u64>,
 }
 
 /// Why a request failed. Only after `Unknown` may an update have taken effect.

@@ -18,6 +18,7 @@ use storage::{Engine, Scan, Space, View, WriteBatch};
 use types::{NodeId, Reader, WallTime, Wire};
 
 use crate::config::{PAGE_BYTES, PAGE_ROWS};
+use crate::count::names_among;
 use crate::entry::Entry;
 use crate::heavy::HeavyKeys;
 use crate::journal::{Journal, StoreError};
@@ -34,6 +35,9 @@ const HINTS: Space = Space(4);
 const TOMBSTONES: Space = Space(5);
 const BUCKETS: Space = Space(6);
 const DEADLINES: Space = Space(7);
+
+/// The most split rows whose number of names is remembered.
+const NAME_COUNTS_MAX: usize = 16_384;
 
 /// What one member holds for a key, without asking others. It may have expired.
 ///
@@ -85,6 +89,8 @@ pub(crate) struct Store {
     hints_sent: BTreeMap<NodeId, BTreeSet<Bytes>>,
     /// For each key whose row is not durable yet, the write that changed it last.
     unsynced: BTreeMap<Bytes, WriteSeq>,
+    /// How many members or fields the split rows have that were counted, by their ids. A row stores only how many entries it has.
+    name_counts: BTreeMap<u64, u64>,
 }
 
 impl Store {
@@ -112,6 +118,7 @@ impl Store {
             hints,
             hints_sent: BTreeMap::new(),
             unsynced: BTreeMap::new(),
+            name_counts: BTreeMap::new(),
         })
     }
 
@@ -157,6 +164,23 @@ impl Store {
             continue_if(sample.is_none())
         })?;
         Ok(sample)
+    }
+
+    /// How many members or fields the split row `id` has. The first call reads all its buckets, and writes then keep the count.
+    pub fn names_in_buckets(&mut self, id: u64) -> Result<u64, StoreError> {
+        if let Some(count) = self.name_counts.get(&id) {
+            return Ok(*count);
+        }
+        let mut count = 0;
+        self.scan_buckets(id, &mut |_, entries| {
+            count += names_among(&entries);
+            ControlFlow::Continue(())
+        })?;
+        if self.name_counts.len() >= NAME_COUNTS_MAX {
+            self.name_counts.pop_first();
+        }
+        self.name_counts.insert(id, count);
+        Ok(count)
     }
 
     /// Stores `record` in place of what was loaded, and says whether that changed the row.
@@ -211,6 +235,12 @@ impl Store {
             }
             for (hash, entries) in buckets.iter().filter(|(hash, new)| old.buckets.get(hash) != Some(new)) {
                 batch.put(BUCKETS, bucket_key(split.id, *hash), encoded(entries));
+            }
+            if new.is_none_or(|new| new.split.is_none()) {
+                self.name_counts.remove(&split.id);
+            } else if let Some(count) = self.name_counts.get_mut(&split.id) {
+                let names_in = |buckets: &Buckets| buckets.values().map(|it| names_among(it)).sum::<u64>();
+                *count = *count + names_in(buckets) - names_in(&old.buckets);
             }
         }
 

@@ -1,6 +1,7 @@
 //! Tests of single claims, on a small cluster whose network the test controls. Random faults are in `sim-algorithms`.
 
 mod cluster;
+mod counts;
 mod deletes;
 mod deltas;
 mod expiry;

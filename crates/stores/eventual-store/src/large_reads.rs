@@ -78,7 +78,7 @@ mod tests {
         assert_eq!(reads.cost_of(&Request::read("other".into())), None);
 
         for (context, is_large) in [("", true), ("whole", false)] {
-            let empty = Response { record: Default::default(), context: context.into(), changed: 0 };
+            let empty = Response { context: context.into(), ..Response::default() };
             reads.finish(RequestId(1), position_of(b"k"), Some(&empty));
             assert_eq!(reads.cost_of(&whole).is_some(), is_large);
         }

@@ -5,9 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anti_entropy::{HeavyKeys, Record, Request, RequestError, Response, Update, local_record};
+use anti_entropy::{HeavyKeys, Record, Request, RequestError, Response, Scope, Update, local_record};
+use bytes::Bytes;
 use crossbeam_channel::TrySendError;
 use futures_util::future::{BoxFuture, join_all, try_join_all};
+use keyspaces::Feature;
 use metrics::Counter;
 use node::InvariantRecord;
 use rpc::{CallError, Cause};
@@ -147,6 +149,17 @@ impl Store {
             self.check_quota()?;
         }
         self.submit(request).await
+    }
+
+    /// How many members or fields a key has, by [`Scope::MemberCount`] or [`Scope::FieldCount`]. `None` if the whole key must be read.
+    ///
+    /// # Errors
+    /// [`Error`].
+    pub async fn count(&self, key: Bytes, scope: Scope) -> Result<Option<u64>, Error> {
+        if !self.0.cluster.version().has(Feature::EventualCounts) {
+            return Ok(None);
+        }
+        Ok(self.submit(Request { scope, ..Request::read(key) }).await?.count)
     }
 
     pub(crate) async fn submit(&self, request: Request) -> Result<Response, Error> {

@@ -18,7 +18,10 @@ pub(super) async fn run_on_set(store: &Store, spec: &Spec, args: &[&[u8]], out: 
     match spec.name {
         "sadd" => out.count(changed(store, key, Update::AddMembers { members: owned(names) }).await?),
         "srem" => out.count(changed(store, key, Update::RemoveMembers { members: owned(names) }).await?),
-        "scard" => out.count(set(store, key, Scope::Whole).await?.len()),
+        "scard" => match count(store, key, Scope::MemberCount).await? {
+            Some(count) => out.count(count),
+            None => out.count(set(store, key, Scope::Whole).await?.len()),
+        },
         "sismember" => out.flag(set(store, key, Scope::Members(owned(names))).await?.contains(names[0])),
         "smismember" => {
             let members = set(store, key, Scope::Members(owned(names))).await?;
@@ -52,7 +55,10 @@ pub(super) async fn run_on_hash(store: &Store, spec: &Spec, args: &[&[u8]], out:
         "hexists" => out.flag(hash(store, key, Scope::Fields(owned(names))).await?.contains_key(names[0])),
         "hstrlen" => out
             .count(hash(store, key, Scope::Fields(owned(names))).await?.get(names[0]).map_or(0, Bytes::len)),
-        "hlen" => out.count(hash(store, key, Scope::Whole).await?.len()),
+        "hlen" => match count(store, key, Scope::FieldCount).await? {
+            Some(count) => out.count(count),
+            None => out.count(hash(store, key, Scope::Whole).await?.len()),
+        },
         "hkeys" => out.bulks(hash(store, key, Scope::Whole).await?.keys().map(Bytes::as_ref)),
         "hvals" => out.bulks(hash(store, key, Scope::Whole).await?.values().map(Bytes::as_ref)),
         "hmget" => {
@@ -91,6 +97,12 @@ async fn hash(store: &Store, key: &[u8], scope: Scope) -> Result<BTreeMap<Bytes,
         Some(Value::Hash(fields)) => Ok(fields),
         Some(_) => Err(WRONG_TYPE),
     }
+}
+
+/// `None` if only the whole key can tell, as when its replicas differ.
+async fn count(store: &Store, key: &[u8], scope: Scope) -> Result<Option<usize>> {
+    let count = store.count(Bytes::copy_from_slice(key), scope).await.map_err(refusal::of_request)?;
+    Ok(count.map(|count| count as usize))
 }
 
 /// How many members or fields an update created or removed.

@@ -273,7 +273,7 @@ mod tests {
         let reset = Call { is_blind_reset: true, ..plain(GAUGE, Some(Update::Delete { context: None })) };
         let update = Update::Increment { field: None, by: 1 };
         let increment = Call { adds: Some("gauge+2^0".into()), ..plain(GAUGE, Some(update)) };
-        let response = Response { record: Record::default(), context: Bytes::new(), changed: 0 };
+        let response = Response::default();
         for event in events.chars() {
             match event {
                 's' => oracle.on_sent(NodeId(1), &reset),

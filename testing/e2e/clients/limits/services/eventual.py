@@ -77,17 +77,17 @@ def size(cluster):
 
 
 def overload(cluster):
-    """Each job counts a large set, which reads all of it, and then adds its number to another."""
+    """Each job searches a large set, which reads all of it, and then adds its number to another."""
     client = create(cluster)
     for first in range(0, JOB_MEMBERS, 500):
         client.sadd("large", *names(first, first + 500))
     crowd = Crowd(
         cluster.ports("carts"),
-        lambda job: b"scard large\r\nsadd jobs %d\r\n" % job,
-        rb":\d+\r\n:",
+        lambda job: b"sscan large 0 match none\r\nsadd jobs %d\r\n" % job,
+        rb"\*2\r\n\$1\r\n0\r\n\*0\r\n:",
         refusal=rb".*\n-(TRYAGAIN|NOREPLICAS)",
         in_doubt=rb"-(TRYAGAIN|NOREPLICAS)|.*\n-TIMEOUT",
-        is_enough=lambda reply: reply.count(b"\n") == 2,
+        is_enough=lambda reply: reply.count(b"\n") == (5 if reply.startswith(b"*") else 2),
     )
     assert client.set("bystander", "", ex=BYSTANDER_TTL)
     with bystander("session", lambda: client.expire("bystander", BYSTANDER_TTL), OUTAGES):
