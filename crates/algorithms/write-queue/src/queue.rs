@@ -13,6 +13,16 @@ use crate::windows::{ByteWindow, LARGE_BYTES, REQUESTS_MIN, RequestWindow};
 const FLOWS_MAX: usize = 32;
 const SHARED_KIND: u64 = u64::MAX;
 
+/// A replica reports its lag from this multiple of the time after which an entry is late. Its own window keeps the lag below that, so
+/// more is the work of other members.
+const REPORTED_LAG_MIN: u32 = 3;
+
+/// Beyond this multiple it hangs, or is too slow to be waited for.
+const REPORTED_LAG_MAX: u32 = 30;
+
+/// Between two reports of lag.
+const REPORT_INTERVAL: Duration = Duration::from_millis(50);
+
 /// The windows are forgotten when no write has waited, and nothing has been late or held, for this long.
 const CALM_FOR: Duration = Duration::from_secs(1);
 
@@ -115,6 +125,8 @@ pub struct WriteQueue<W> {
     held_at: Option<Time>,
     /// The last hold during which a write was sent to claim this member's turn.
     claimed_hold: Option<u64>,
+    /// No lag is reported before this time.
+    report_at: Time,
     /// `None` unless the queue is engaged.
     calm_at: Option<Time>,
     bugs: Bugs,
@@ -133,6 +145,7 @@ impl<W: Client> WriteQueue<W> {
             scripts_in_flight: 0,
             held_at: None,
             claimed_hold: None,
+            report_at: Time(0),
             calm_at: None,
             bugs: Bugs::default(),
         }
@@ -192,6 +205,19 @@ impl<W: Client> WriteQueue<W> {
         }
     }
 
+    /// Whether the peers must now be told that this replica lags, so that they [pause](crate::Turns::handle_peer_lag) their scripts.
+    /// Each member keeps the log short by its own speed, and the slowest would otherwise fall ever further behind.
+    #[inline]
+    pub fn should_report_lag(&mut self, now: Time, unapplied_since: Option<Time>) -> bool {
+        let Some(committed) = self.late_since(now, unapplied_since) else { return false };
+        let reported = self.lag_max * REPORTED_LAG_MIN..self.lag_max * REPORTED_LAG_MAX;
+        let is_due = self.report_at <= now && reported.contains(&now.since(committed));
+        if is_due {
+            self.report_at = now + REPORT_INTERVAL;
+        }
+        is_due
+    }
+
     /// The write of `pass` has been answered, or given up.
     pub fn handle_answered(&mut self, now: Time, pass: Pass) {
         self.admitted -= pass.requests;
@@ -229,6 +255,10 @@ impl<W: Client> WriteQueue<W> {
                 verdicts.push(self.verdict(now, exit));
             }
         } else {
+            if log.hold == Hold::OthersTurn {
+                // Otherwise all scripts that have waited would enter the log at once, and the pause would have spared nobody.
+                self.scripts_max = 1;
+            }
             let mut in_flight = log.in_flight;
             while let Some(exit) = self.next(now, log, self.has_room(in_flight, limit)) {
                 if let Exit::Served(waiting, _) = &exit {

@@ -290,3 +290,31 @@ fn count(verdicts: &[Verdict<Write<'_>>]) -> (usize, usize) {
     let admitted = verdicts.iter().filter(|it| matches!(it, Verdict::Admitted(..))).count();
     (admitted, verdicts.len() - admitted)
 }
+
+#[test]
+fn a_replica_reports_its_lag_unless_that_is_ordinary_or_hopeless() {
+    let at = |ms| Time(0) + Duration::from_millis(ms);
+    let mut queue = WriteQueue::<Patient>::new(Duration::from_millis(100));
+    assert!(!queue.should_report_lag(at(0), None));
+    let reports = Vec::from_iter((0..10_000).filter(|ms| queue.should_report_lag(at(*ms), Some(at(0)))));
+    assert_eq!(reports, Vec::from_iter((300..3_000).step_by(50)));
+}
+
+#[test]
+fn scripts_that_have_waited_for_another_member_begin_one_by_one() {
+    let now = Time(0);
+    let mut queue = WriteQueue::new(Duration::from_millis(100));
+    let script =
+        Arrival { since: now, deadline: Time(u64::MAX), requests: 1, bytes: 0, flow: 0, may_hold: true };
+    (0..10).for_each(|_| queue.push(now, script, Patient));
+    let log = |hold| Log { unapplied_since: None, in_flight: 0, hold, large_bytes_max: u64::MAX };
+    assert_eq!([Hold::OthersTurn, Hold::Free].map(|hold| queue.poll(now, &log(hold)).len()), [0, 1]);
+}
+
+struct Patient;
+
+impl Client for Patient {
+    fn has_left(&self) -> bool {
+        false
+    }
+}

@@ -3,6 +3,8 @@
 //! Every replica applies the same entries, so each sees whose commands a hold has turned away, and in which order. A member begins no
 //! script until those before it have come back. No message is needed, and no replicated state: if replicas disagree, a write is only
 //! turned away once more.
+//!
+//! Scripts also pause for a replica that says that it runs them more slowly than they are committed.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -20,6 +22,12 @@ const SPARE_TURN: Duration = Duration::from_millis(20);
 /// A turn also ends after so many scripts out of turn. A member that has restarted does not know the line, and could otherwise keep the
 /// shard so busy that the turn of a dead member never runs out, while those behind it wait.
 const PASSED_OVER_MAX: u32 = 4;
+
+/// No script begins for this long after a peer has said that it lags. That is less than its lag, so it does not run out of work.
+const LAG_PAUSE: Duration = Duration::from_millis(150);
+
+/// Then scripts run for this long, whatever peers say. So a very slow member cannot stop the others' clients.
+const LAG_RESUME: Duration = Duration::from_millis(50);
 
 /// Who has proposed a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +54,7 @@ pub enum Effect {
 pub enum Hold {
     /// Any write may be proposed.
     Free,
-    /// The hold has ended, and another member has the turn. Only plain writes may be proposed.
+    /// Another member has the turn after a hold, or is catching up. Only plain writes may be proposed.
     OthersTurn,
     /// Every write would be turned away.
     Taken {
@@ -69,6 +77,8 @@ pub struct Turns {
     turn_since: Time,
     /// The member that was first at the last script out of turn, and how often it has been passed over in a row.
     passed_over: Option<(Member, u32)>,
+    /// When scripts began to pause for a peer that lags.
+    paused_at: Option<Time>,
     bugs: Bugs,
 }
 
@@ -117,8 +127,15 @@ impl Turns {
         self.end_unused_turns(now);
     }
 
+    /// A peer has [said](crate::WriteQueue::should_report_lag) that its clients wait for it to apply the log.
+    pub fn handle_peer_lag(&mut self, now: Time) {
+        self.end_pause(now);
+        self.paused_at.get_or_insert(now);
+    }
+
     /// What this member may propose now.
     pub fn poll(&mut self, now: Time) -> Hold {
+        self.end_pause(now);
         self.end_unused_turns(now);
         let is_in_line = self.line.iter().any(|(member, _)| *member == Member::This);
         match (self.hold, self.line.front()) {
@@ -130,13 +147,18 @@ impl Turns {
                 planted!(ScriptsTakeNoTurns in self.bugs => return Hold::Free);
                 Hold::OthersTurn
             }
+            (None, _) if self.paused_at.is_some_and(|at| now < at + LAG_PAUSE) => Hold::OthersTurn,
             _ => Hold::Free,
         }
     }
 
-    /// Whether the shard is not held, and no member waits for its turn.
+    /// Whether the shard is not held, and no member waits for its turn or lags.
     pub fn is_idle(&self) -> bool {
-        self.hold.is_none() && self.line.is_empty()
+        self.hold.is_none() && self.line.is_empty() && self.paused_at.is_none()
+    }
+
+    fn end_pause(&mut self, now: Time) {
+        self.paused_at.take_if(|at| *at + LAG_PAUSE + LAG_RESUME <= now);
     }
 
     fn pass_over_first(&mut self, holder: Member) {
@@ -206,6 +228,19 @@ mod tests {
             apply(turns, &[(Other(2), TookHold)], HELD);
         }
         assert_eq!(apply(turns, &[(Other(2), Ran)], None), Hold::Free);
+    }
+
+    #[test]
+    fn scripts_pause_for_a_peer_that_lags_but_never_all_the_time() {
+        let turns = &mut Turns::default();
+        let is_free = |ms| {
+            let now = NOW + Duration::from_millis(ms);
+            turns.handle_peer_lag(now);
+            turns.poll(now) == Hold::Free
+        };
+        assert_eq!((0..1_000).map(is_free).filter(|is_free| *is_free).count(), 250);
+        assert_eq!(turns.poll(NOW + Duration::from_secs(1)), Hold::Free);
+        assert!(turns.is_idle());
     }
 
     #[test]

@@ -62,6 +62,9 @@ pub trait Binding: Send + 'static {
     /// Whether large writes wait while the member's memory is short, because the machine keeps them there and may evict for them.
     const IS_MEMORY_BOUND: bool = false;
 
+    /// Whether some commands [may hold](Binding::may_hold) the shard. A replica that lags then asks its peers to pause those.
+    const HAS_SCRIPTS: bool = false;
+
     /// Where the state lives. Called again if the first state turns out to be damaged.
     fn source(&self) -> Source<Self::Machine>;
 

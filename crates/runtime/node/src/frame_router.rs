@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use consensus::Lane;
+use consensus::{FaultModel, Lane};
 use member_starts::Position;
 use transport::rtt::{self, PROBE};
 use transport::{Deliver, Frame, FrameError, PeerRpc, Peers, answer_frame};
@@ -14,7 +14,7 @@ use crate::audit;
 use crate::driven::Driven;
 use crate::inputs::{CoreInput, Mailboxes, Question, QuestionReply};
 use crate::mailbox::BlockingBudget;
-use crate::shared::{NOTICE, Notice, POSITION, SERVICE_CALL, ServiceCall, Shared};
+use crate::shared::{LAG, NOTICE, Notice, POSITION, SERVICE_CALL, ServiceCall, Shared};
 
 /// Routes each frame on the reader thread of its connection.
 pub(crate) struct FrameRouter<P: Driven> {
@@ -98,6 +98,10 @@ impl<P: Driven> FrameRouter<P> {
                     if let Some(receiver) = self.shared.channels().get(&channel) {
                         receiver.try_send(Notice { from: self.shared.host_of(from), body }).ok();
                     }
+                }
+                // A peer that may be Byzantine is not waited for.
+                Frame::Answer { id: LAG, .. } if P::CAPABILITIES.fault == FaultModel::Crash => {
+                    self.shared.holds.note_peer_lag(self.shared.clock.mono());
                 }
                 Frame::Answer { id: POSITION, body } => {
                     let position = Position {

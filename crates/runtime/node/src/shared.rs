@@ -91,6 +91,9 @@ pub(crate) const NOTICE: u64 = u64::MAX - 1;
 /// So does the slot up to which a replica holds committed entries durably.
 pub(crate) const POSITION: u64 = u64::MAX - 2;
 
+/// So does a replica's report that its clients wait for it to apply the log. It has no body.
+pub(crate) const LAG: u64 = u64::MAX - 3;
+
 /// A one-way message from another member.
 #[derive(Debug)]
 pub struct Notice {

@@ -81,6 +81,7 @@ impl Binding for RedisBinding {
     const NEVER_BLOCKS: bool = true;
     const CLIENTS_HAVE_DEADLINES: bool = false;
     const IS_MEMORY_BOUND: bool = true;
+    const HAS_SCRIPTS: bool = true;
 
     fn source(&self) -> Source<Machine> {
         Source::Memory(Machine::default())

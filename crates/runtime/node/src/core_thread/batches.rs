@@ -40,6 +40,7 @@ impl<P: Driven> CoreThread<P> {
         if self.queue.is_engaged() {
             self.poll_queue(now);
         }
+        self.report_lag(now);
         let is_finished = (has_only_writes && !self.release_writes(now))
             || (has_only_progress && self.finish_without_flush(now));
         if !is_finished {

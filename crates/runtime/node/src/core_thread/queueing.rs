@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use sim_hooks::{knob, planted, reached};
+use transport::answer_frame;
 use types::sync::lock;
 use types::{Now, Time};
 use write_queue::{Arrival, Client, Log, Pass, Verdict, WriteQueue};
@@ -12,6 +14,7 @@ use super::requests::{WRITES_OUTSTANDING_MAX, Write};
 use crate::driven::Driven;
 use crate::inputs::WriteReply;
 use crate::replies::ProposeError;
+use crate::shared::LAG;
 
 knob! {
     /// An entry is late if it has not been applied this long after its commit.
@@ -123,6 +126,21 @@ impl<P: Driven> CoreThread<P> {
                 }
             }
         }
+    }
+
+    /// Asks the peers to pause their scripts, if this replica applies the log more slowly than they fill it.
+    #[inline]
+    pub(super) fn report_lag(&mut self, now: Now) {
+        if self.queue.should_report_lag(now.mono, self.commit_times.oldest()) && self.has_scripts() {
+            let frame = answer_frame(LAG, &Bytes::new());
+            for peer in self.core.status().membership.members.keys().filter(|node| **node != self.shared.id) {
+                self.peers.send_control(*peer, frame.clone());
+            }
+        }
+    }
+
+    fn has_scripts(&self) -> bool {
+        self.shared.timers.get().is_some_and(|binding| binding.has_scripts())
     }
 
     /// Tells the writes in the queue that they had no effect, and should go to another member.

@@ -34,6 +34,14 @@ impl Holds {
         self.is_contended.store(!turns.is_idle(), Ordering::Relaxed);
     }
 
+    /// As [`Turns::handle_peer_lag`].
+    pub(crate) fn note_peer_lag(&self, now: Time) {
+        reached!("a member pauses its scripts for a peer that lags");
+        let mut turns = lock(&self.turns);
+        turns.handle_peer_lag(now);
+        self.is_contended.store(true, Ordering::Relaxed);
+    }
+
     pub(crate) fn poll(&self, now: Time) -> Hold {
         if !self.is_contended() {
             return Hold::Free;

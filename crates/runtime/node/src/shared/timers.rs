@@ -44,6 +44,9 @@ pub(crate) trait Answers: Send + Sync {
 
     /// See [`Binding::IS_MEMORY_BOUND`].
     fn is_memory_bound(&self) -> bool;
+
+    /// See [`Binding::HAS_SCRIPTS`].
+    fn has_scripts(&self) -> bool;
 }
 
 pub(crate) struct SharedTimers<B: Binding> {
@@ -112,5 +115,9 @@ impl<B: Binding> Answers for SharedTimers<B> {
 
     fn is_memory_bound(&self) -> bool {
         B::IS_MEMORY_BOUND
+    }
+
+    fn has_scripts(&self) -> bool {
+        B::HAS_SCRIPTS
     }
 }
