@@ -9,7 +9,7 @@ use bytes::Bytes;
 use keyspaces::{Keyspace, Keyspaces};
 use redis_machine::memcached::{self, Action, Batch, Operation, Reply, Status};
 use redis_machine::{ClientId, DbKey, Request, Rights};
-use redis_store::{Company, Label, Link, LocalState, MODEL, Mode, RedisModel, Rounds, Summary};
+use redis_store::{Company, Label, Link, LocalState, MODEL, Mode, RedisModel, Summary};
 use service_kit::Host;
 use serving::FairShare;
 use serving::lifecycle::RoundTime;
@@ -52,8 +52,6 @@ pub(crate) struct Backend {
     pub share: FairShare,
     quiet_writes: QuietWrites,
     keyspaces: Keyspaces,
-    /// Where the connections' writes meet.
-    rounds: Arc<Rounds>,
     /// To the keyspace as it was last seen; it may have been deleted and created again.
     link: RwLock<Option<Arc<Link>>>,
     /// Read without the log, and not reported yet.
@@ -74,7 +72,6 @@ impl Backend {
             share: FairShare::default(),
             quiet_writes: QuietWrites::default(),
             keyspaces,
-            rounds: Rounds::new(),
             link: RwLock::default(),
             used: Mutex::default(),
         }
@@ -121,8 +118,8 @@ impl Backend {
         let _under_way = self.quiet_writes.begin(quiet_keys);
         let mut request = Request::Memcached(Batch { rights, quota_bytes: 0, operations });
         let link = self.link().await?;
-        let company = Company { is_anonymous: true, is_gated: false, label };
-        let receipt = if is_read { None } else { self.rounds.run_plain(&link, &mut request, company).await };
+        let company = Company { is_anonymous: true, label };
+        let receipt = if is_read { None } else { link.run_plain(&request, company).await };
         tracing.shared = receipt.as_ref().and_then(|receipt| receipt.answer().trace());
         let outcome = match receipt.and_then(|receipt| receipt.answer().outcome().transpose()) {
             Some(outcome) => outcome,
@@ -131,7 +128,7 @@ impl Backend {
                 let run = async {
                     match is_read {
                         true => link.run(&mut request, Mode::Read).await,
-                        false => self.rounds.run(&link, &mut request, company).await,
+                        false => link.run_write(&mut request, company).await,
                     }
                 };
                 tracing.span.scope(pin!(run)).await

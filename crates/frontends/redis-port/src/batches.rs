@@ -43,7 +43,7 @@ pub(crate) fn company_of(session: &Session) -> Company {
     let is_anonymous = !session.is_subscriber() && !session.tracking.ignores_own_writes;
     let first = session.pipeline.steps.first().map_or(session.last_command.spec, |step| Some(step.spec));
     let label = Label { operation: operation_name(first), client: session.client.address.ip() };
-    Company { is_anonymous, is_gated: session.shards.count() > 1, label }
+    Company { is_anonymous, label }
 }
 
 /// Runs `commands` on a shard, which may refuse some. They are left as they were.
@@ -64,7 +64,7 @@ pub(crate) async fn execute(
     }
     let mut request = Request::Batch(batch);
     let result = if mode == Mode::Log {
-        session.hub.rounds.run(link, &mut request, company_of(session)).await
+        link.run_write(&mut request, company_of(session)).await
     } else {
         link.run(&mut request, mode).await
     };

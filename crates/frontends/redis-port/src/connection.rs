@@ -289,7 +289,7 @@ impl<'a> Connection<'a> {
         let mut request = Request::Batch(session.batch(shard, commands));
         let receipt = {
             let link = session.shards.link(shard);
-            let run = pin!(session.hub.rounds.run_plain(link, &mut request, company_of(session)));
+            let run = pin!(link.run_plain(&request, company_of(session)));
             watch.run(run, || Delay::of(link.leader().is_none(), link.is_congested())).await
         };
         let Ok(receipt) = receipt else { return Err(self.abandon()) };

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use keyspaces::{Keyspace, Keyspaces};
 use redis_machine::reshard::Layout;
 use redis_machine::{ClientId, Event, EventKind, Origin, Settings};
-use redis_store::{Link, Listener, Observer, RedisModel, Rounds, unix_ms};
+use redis_store::{Link, Listener, Observer, RedisModel, unix_ms};
 use service_kit::Host;
 use serving::{FairShare, Traffic};
 use tokio::sync::watch;
@@ -46,8 +46,6 @@ pub(crate) struct Hub {
     pub(crate) started: Instant,
     pub(crate) traffic: Arc<Traffic>,
     pub(crate) statistics: Statistics,
-    /// Where the connections' writes meet.
-    pub(crate) rounds: Arc<Rounds>,
     pub(crate) share: FairShare,
     pub(crate) followers: Followers,
     pub(crate) past_leaders: PastLeaders,
@@ -94,7 +92,6 @@ impl Hub {
             started: Instant::now(),
             traffic,
             statistics: Statistics::new(&keyspace.name),
-            rounds: Rounds::new(),
             share: FairShare::default(),
             followers: Followers::new(orphans),
             past_leaders: PastLeaders::default(),

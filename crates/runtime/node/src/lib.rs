@@ -100,7 +100,7 @@ pub use invariant_record::InvariantRecord;
 pub use join::check_peer_port;
 pub use journal::Journal;
 pub use member::{MemberInfo, Publication};
-pub use merged::{Merged, Withdrawal};
+pub use merged::{Merged, SharedCommand, Withdrawal};
 pub use metrics::Metrics;
 pub use net::{BindError, bind_tcp};
 pub use node::Node;

@@ -1,7 +1,7 @@
 //! The writes of a keyspace's clients on this member that will enter the logs together.
 //!
 //! ```text
-//!   port, port, port ──append──▶ the open round ──closed──▶ each shard's core, run as one scheduler round
+//!   ports ───append, or join───▶ the open round ──closed──▶ each shard's core, run as one scheduler round
 //!                                      ▲                                        │
 //!                                      └──────── its writes are answered ───────┘
 //! ```
@@ -11,11 +11,12 @@
 //!
 //! Invariants:
 //! - `WaitingRoundIsWatched`: while a write waits here, the timer is set, or the [`dispatcher`] is about to look at the round.
-//! - `RoundsInOrder`: a core gets its writes in the order in which they were appended.
+//! - `RoundsInOrder`: a core gets its commands in the order in which they entered the round.
 
 #[cfg(test)]
 mod tests;
 
+use std::any::Any;
 use std::cell::Cell;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Duration, Instant};
@@ -30,7 +31,7 @@ use write_queue::{ClosedRound, RoundRule};
 use crate::dispatcher::{self, Dispatch};
 use crate::inputs::ClientPort;
 use crate::mailbox::Rejected;
-use crate::merged::Merged;
+use crate::merged::{AnyShared, Merged, SharedCommand};
 use crate::replies::{Applied, ProposeError};
 
 /// Where the writes of one keyspace wait on one member.
@@ -57,7 +58,7 @@ struct Part {
     writes: Vec<RoundWrite>,
 }
 
-/// A command in a round.
+/// A command in a round. A [`SharedCommand`] gets its `body` and `merged` when it [departs](RoundWrite::depart).
 pub(crate) struct RoundWrite {
     pub(crate) body: Bytes,
     pub(crate) timeout: Duration,
@@ -67,9 +68,14 @@ pub(crate) struct RoundWrite {
 
 /// Who gets the outcome of a client's command.
 pub(crate) struct Recipient {
-    client: oneshot::Sender<Result<Applied, ProposeError>>,
+    clients: Clients,
     /// `None` until a core has taken the command.
     flight: Option<Flight>,
+}
+
+enum Clients {
+    One(oneshot::Sender<Result<Applied, ProposeError>>),
+    Several(Box<dyn AnyShared>),
 }
 
 /// A command's share in a closed round.
@@ -78,6 +84,9 @@ struct Flight {
     round: ClosedRound,
     requests: usize,
 }
+
+/// How many of a shard's latest commands a request is offered to. A round may have hundreds, of clients with different rights.
+const CANDIDATES_MAX: usize = 16;
 
 /// The ready tasks of a thread take far less, unless one of them blocks it.
 const GATHERING_MAX: Duration = Duration::from_millis(10);
@@ -102,6 +111,29 @@ impl OpenRound {
         let mut state = lock(&self.state);
         state.writes_for(port).push(write);
         self.count_in(state, requests, bytes);
+    }
+
+    /// See [`MachineHandle::join_round`](crate::MachineHandle::join_round).
+    pub(crate) fn join<S: SharedCommand, Seat>(
+        self: &Arc<Self>,
+        port: &Arc<dyn ClientPort>,
+        bytes: usize,
+        timeout: Duration,
+        append: impl FnMut(&mut S) -> Option<Seat>,
+        start: impl FnOnce() -> (S, Seat),
+    ) -> Seat {
+        let mut state = lock(&self.state);
+        let writes = state.writes_for(port);
+        let candidates = writes.iter_mut().rev().take(CANDIDATES_MAX);
+        let seat = candidates.filter_map(RoundWrite::as_shared::<S>).find_map(append);
+        let seat = seat.unwrap_or_else(|| {
+            let (command, seat) = start();
+            let recipient = Recipient { clients: Clients::Several(Box::new(command)), flight: None };
+            writes.push(RoundWrite { body: Bytes::new(), timeout, recipient, merged: None });
+            seat
+        });
+        self.count_in(state, 1, bytes);
+        seat
     }
 
     /// Closes the round if it is due. A core calls it after it has answered writes.
@@ -219,8 +251,19 @@ impl RoundWrite {
         self.merged.as_ref().map_or(1, |merged| merged.requests)
     }
 
-    /// Makes the command's outcome count as an answer of `round`, for which the `next` one waits.
+    fn as_shared<S: SharedCommand>(&mut self) -> Option<&mut S> {
+        let Clients::Several(command) = &mut self.recipient.clients else { return None };
+        let command: &mut dyn Any = &mut **command;
+        command.downcast_mut()
+    }
+
+    /// Completes a shared command, and makes the outcome count as an answer of `round`, for which the `next` one waits.
     pub(crate) fn depart(&mut self, round: ClosedRound, next: &Arc<OpenRound>) {
+        if let Clients::Several(command) = &self.recipient.clients {
+            let (body, merged) = command.encode();
+            self.body = body;
+            self.merged = Some(merged);
+        }
         self.recipient.flight = Some(Flight { next: next.clone(), round, requests: self.requests() });
     }
 }
@@ -231,17 +274,20 @@ impl Recipient {
         if let Some(Flight { next, round, requests }) = self.flight {
             lock(&next.state).rule.handle_answered(now(), round, requests);
         }
-        self.client.send(outcome).ok(); // the client may have left
+        match self.clients {
+            Clients::One(client) => drop(client.send(outcome)), // the client may have left
+            Clients::Several(command) => command.send(outcome),
+        }
     }
 
-    /// Whether the client has left.
+    /// Whether the client has left. One of several [withdraws](crate::merged) the command instead.
     pub(crate) fn is_closed(&self) -> bool {
-        self.client.is_closed()
+        matches!(&self.clients, Clients::One(client) if client.is_closed())
     }
 }
 
 impl From<oneshot::Sender<Result<Applied, ProposeError>>> for Recipient {
     fn from(client: oneshot::Sender<Result<Applied, ProposeError>>) -> Recipient {
-        Recipient { client, flight: None }
+        Recipient { clients: Clients::One(client), flight: None }
     }
 }

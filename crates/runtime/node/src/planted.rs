@@ -13,6 +13,8 @@ sim_hooks::bugs! {
     ClockFreezesExpiry,
     /// A member that wakes from a pause proposes the commands that waited in it, although their clients have left
     ThawRunsAbandonedCommands,
+    /// A write whose client has left is proposed again, to a new leader or after a timeout
+    RetryWithoutClient,
     /// A write that has waited behind late entries is refused as busy, and takes effect all the same
     RefusedWriteRuns,
     /// A write that a long script has held up polls for the shard, and loses it to the next script again and again

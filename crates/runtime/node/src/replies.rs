@@ -13,6 +13,16 @@ pub(crate) struct Applied {
     pub(crate) timing: WriteTiming,
 }
 
+impl Applied {
+    /// The reply, whose type `R` is the machine's.
+    pub(crate) fn into_reply<R: 'static>(self) -> Result<R, ProposeError> {
+        match self.reply.downcast() {
+            Ok(reply) => Ok(*reply),
+            Err(refusal) => Err(*refusal.downcast().expect("a node runs the machine of its handle")),
+        }
+    }
+}
+
 /// The state waits for a checkpoint, or is being replaced by one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the state is incomplete and waits for a checkpoint")]

@@ -53,6 +53,6 @@ pub use remote::{ForwardedSessions, Leadership};
 pub use reply::{MalformedReply, Reply, ReplyDecoder};
 pub use reshard::{ReshardError, begin_reshard, cancel_reshard, current_layout};
 pub use rights::{allows_key, is_deniable, refusal_of, rights_from};
-pub use rounds::{Answer, Company, Label, Receipt, Replies, Rounds, are_plain_writes};
+pub use rounds::{Answer, Company, Label, Receipt, Replies, are_plain_writes};
 pub use service::start;
 pub use shard::{Mode, RunError, Shard, Summary, unix_ms};

@@ -209,6 +209,7 @@ impl<P: Driven> CoreThread<P> {
 
     /// Stops retrying the commands whose clients have left (`NoRetryWithoutClient`).
     pub(super) fn abandon_unwanted_writes(&mut self) {
+        planted!(RetryWithoutClient => return);
         self.submitter.abandon_if(|ticket| self.waiters.forget_if_unwanted(ticket));
         self.submitter.withdraw_if(|ticket| self.waiters.is_withdrawn(ticket));
     }

@@ -9,8 +9,8 @@ use types::Slot;
 
 use super::Handle;
 use crate::binding::encode_checked;
-use crate::merged::Merged;
-use crate::replies::{Applied, ProposeError};
+use crate::merged::{Merged, SharedCommand};
+use crate::replies::ProposeError;
 
 /// Commands and reads of a node's machine. It dereferences to the node's [`Handle`].
 pub struct MachineHandle<M: StateMachine> {
@@ -56,12 +56,27 @@ impl<M: StateMachine> MachineHandle<M> {
             if is_refused || is_deferred && node.is_read_only() {
                 return Err(ProposeError::ReadOnly);
             }
-            let Applied { slot, reply, .. } = node.propose_encoded(body, merged, timeout).await?;
-            match reply.downcast() {
-                Ok(reply) => Ok((slot, *reply)),
-                Err(refusal) => Err(*refusal.downcast().expect("a node runs the machine of its handle")),
-            }
+            let applied = node.propose_encoded(body, merged, timeout).await?;
+            Ok((applied.slot, applied.into_reply()?))
         }
+    }
+
+    /// Adds a client's request of about `bytes` to the open round. It is offered to some of the round's commands until `append` returns the
+    /// client's seat in one. Otherwise `start` makes a new command. Both run under the round's lock.
+    ///
+    /// `None` if this node defers or refuses writes now; [`propose`](Self::propose) then waits, or says why.
+    pub fn join_round<S: SharedCommand<Machine = M>, Seat>(
+        &self,
+        bytes: usize,
+        timeout: Duration,
+        append: impl FnMut(&mut S) -> Option<Seat>,
+        start: impl FnOnce() -> (S, Seat),
+    ) -> Option<Seat> {
+        let node = &self.node;
+        if node.defers_writes() || node.is_read_only() || node.refuses() {
+            return None;
+        }
+        Some(node.open_round.join(&node.port, bytes, timeout, append, start))
     }
 
     /// Reads the state as this node has applied it. Call [`read_barrier`](Handle::read_barrier) first for a linearizable read.

@@ -1,7 +1,11 @@
 //! Tests the open round against cores that only collect their writes.
 
+use trace_spans::WriteTiming;
+use types::Wire;
+
 use super::*;
 use crate::inputs::ClientInput;
+use crate::toy::{Append, Toy};
 
 /// More than any round waits.
 const LONG: Duration = Duration::from_millis(50);
@@ -93,6 +97,57 @@ async fn the_clients_of_a_core_that_takes_no_writes_are_told_why() {
         let core = Arc::new(Core { rejects: Some(rejected), ..Core::default() });
         assert_eq!(append(&open_round(), &core, "write").await.unwrap().err(), Some(error));
     }
+}
+
+/// Takes the letters of up to two clients.
+struct Letters(Append, Arc<Mutex<Vec<ProposeError>>>);
+
+impl SharedCommand for Letters {
+    type Machine = Toy;
+
+    fn command(&self) -> &Append {
+        &self.0
+    }
+
+    fn clients(&self) -> Merged {
+        Merged { requests: self.0.len(), ..Merged::single() }
+    }
+
+    fn answer(
+        self,
+        outcome: Result<(<Toy as state_machine::StateMachine>::Reply, WriteTiming), ProposeError>,
+    ) {
+        lock(&self.1).extend(outcome.err());
+    }
+}
+
+#[sim_test::test]
+async fn requests_share_a_command_while_it_has_room_and_their_round_ends_with_its_answer() {
+    let (round, core, answers) = (open_round(), Arc::<Core>::default(), Arc::<Mutex<Vec<_>>>::default());
+    let port: Arc<dyn ClientPort> = core.clone();
+    let join = |letter: u8| {
+        let append = |Letters(letters, _): &mut Letters| {
+            let seat = (letters.len() < 2).then_some(letters.len())?;
+            *letters = [&letters[..], &[letter]].concat().into();
+            Some(seat)
+        };
+        round.join(&port, 1, LONG, append, || (Letters(vec![letter].into(), answers.clone()), 0))
+    };
+    assert_eq!(b"abc".map(join), [0, 1, 0]);
+    round.dispatch();
+    assert_eq!(join(b'd'), 0, "a closed round takes no more");
+
+    let (closed, writes) = lock(&core.rounds).remove(0);
+    for (mut write, letters) in writes.into_iter().zip(["ab", "c"]) {
+        round.poll();
+        assert!(core.bodies().is_empty(), "the round has an unanswered command");
+        write.depart(closed, &round);
+        assert_eq!((&write.body, write.requests()), (&Append::from(letters).to_bytes(), letters.len()));
+        write.recipient.send(Err(ProposeError::Busy));
+    }
+    round.poll();
+    assert_eq!(*lock(&answers), [ProposeError::Busy; 2]);
+    assert_eq!(core.bodies().len(), 1);
 }
 
 fn open_round() -> Arc<OpenRound> {

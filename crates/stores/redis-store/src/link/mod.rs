@@ -12,12 +12,10 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use keyspaces::{GroupId, Keyspace, Keyspaces};
-use node::Merged;
 use redis_machine::reshard::SlotSet;
 use redis_machine::{Batch, ClientId, Outcome, Request};
 use service_kit::{Host, UsersCheck};
 use tokio::task::JoinSet;
-use trace_spans::TraceId;
 use types::NodeId;
 
 use self::attach::Attacher;
@@ -27,7 +25,7 @@ pub(crate) use self::queries::serve_queries;
 use self::route::{Replica, Route, Use};
 use crate::pieces::{ExportScope, Pieces};
 use crate::remote::{CallError, Leadership, Remote};
-use crate::rounds::Label;
+use crate::rounds::{Company, Plain, Receipt};
 use crate::shard::{Mode, RunError, Shard, Summary, TIMEOUT};
 
 /// Runs requests on this member's replica of a shard, or on that of a host.
@@ -38,12 +36,6 @@ pub struct Link {
     route: Arc<Route>,
     /// Ends when the link is dropped.
     _attacher: JoinSet<()>,
-}
-
-/// This member's replica, for a request that may outlive the link.
-pub(crate) struct LocalReplica {
-    shard: Arc<Shard>,
-    route: Arc<Route>,
 }
 
 /// A shard's part of an RDB file.
@@ -104,17 +96,16 @@ impl Link {
     }
 
     /// The same, while it knows a leader and requests need no check of the users.
-    pub(crate) fn local_with_leader(&self) -> Option<LocalReplica> {
+    fn local_with_leader(&self) -> Option<Arc<Shard>> {
         if self.users_check.is_needed() {
             return None;
         }
-        let shard = self.route.look(|replica| match replica {
+        self.route.look(|replica| match replica {
             Replica::Local(shard) if shard.node().metrics().has_leader.load(Ordering::Relaxed) => {
                 Some(shard.clone())
             }
             _ => None,
-        })?;
-        Some(LocalReplica { shard, route: self.route.clone() })
+        })
     }
 
     /// The member that leads the shard, as far as the replica in use knows.
@@ -185,6 +176,33 @@ impl Link {
                 Err(CallError::Closed | CallError::Lost) => {}
             }
         }
+    }
+
+    /// As [`run`](Link::run) in the log, merged with other connections' writes if it can be.
+    ///
+    /// # Errors
+    /// [`RunError`].
+    pub async fn run_write(&self, request: &mut Request, company: Company) -> Result<Outcome, RunError> {
+        if let Some(receipt) = self.run_plain(request, company).await
+            && let Some(outcome) = receipt.answer().outcome()?
+        {
+            return Ok(outcome);
+        }
+        self.run(request, Mode::Log).await
+    }
+
+    /// Proposes a plain request once, merged with those of the open round. `None` if it was not proposed: it must then be
+    /// [run](Link::run_write).
+    pub async fn run_plain(&self, request: &Request, company: Company) -> Option<Receipt> {
+        let plain = Plain::of(request).filter(|_| company.is_anonymous)?;
+        if matches!(request, Request::Batch(batch) if self.needs_parts(batch, Mode::Log)) {
+            return None;
+        }
+        // Held until the answer, so that a change of the replica waits for it.
+        let shard = self.local_with_leader()?;
+        let _use = Use(&self.route);
+        let seat = shard.join_round(plain, company.label)?;
+        Some(seat.receipt().await)
     }
 
     /// Waits until a request has been [run](Link::run) since this last returned. Only one task may call it. Cancel safe.
@@ -284,19 +302,6 @@ impl Link {
                 return;
             }
         }
-    }
-}
-
-impl LocalReplica {
-    /// [`Shard::run_plain`].
-    pub(crate) async fn run_plain(
-        &self,
-        request: &mut Request,
-        merged: Option<Merged>,
-        label: Label,
-    ) -> (Result<Box<Outcome>, RunError>, Option<TraceId>) {
-        let _use = Use(&self.route);
-        self.shard.run_plain(request, merged, label).await
     }
 }
 

@@ -22,11 +22,8 @@ use redis_machine::args::is;
 use redis_machine::memcached::{self, Action};
 use redis_machine::{Batch, ClientId, Commands, Cursor, Outcome, Request, table};
 
-/// A longer pipeline gains little from company, and would use up a merged request alone.
-const PART_MAX: Size = Size { steps: 16, bytes: 2 << 10 };
-
-/// Two of these fill an entry.
-const MERGED_MAX: Size = Size { steps: 64, bytes: 8 << 10 };
+/// With its header, a merged request must fit into an entry that is applied inline. A larger request is a command of its own.
+const MERGED_MAX: Size = Size { steps: 128, bytes: 12 << 10 };
 
 /// How much a request holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,8 +34,8 @@ pub(super) struct Size {
 
 /// A client's request that may be merged.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Plain<'a> {
-    request: &'a Request,
+pub(crate) struct Plain<'a> {
+    pub(crate) request: &'a Request,
     size: Size,
 }
 
@@ -82,19 +79,19 @@ impl Size {
 
 impl<'a> Plain<'a> {
     /// `None` if the request must be proposed by itself.
-    pub(super) fn of(request: &'a Request) -> Option<Plain<'a>> {
+    pub(crate) fn of(request: &'a Request) -> Option<Plain<'a>> {
         let size = match request {
-            Request::Batch(batch) if batch.commands.size() <= PART_MAX.bytes => {
+            Request::Batch(batch) if batch.commands.size() <= MERGED_MAX.bytes => {
                 size_if_plain(&batch.commands)?
             }
             Request::Memcached(batch) => memcached_size_if_plain(&batch.operations)?,
             _ => return None,
         };
-        (size.steps > 0 && size.is_within(PART_MAX)).then_some(Plain { request, size })
+        (size.steps > 0 && size.is_within(MERGED_MAX)).then_some(Plain { request, size })
     }
 
-    pub(super) fn steps(self) -> usize {
-        self.size.steps
+    pub(crate) fn bytes(self) -> usize {
+        self.size.bytes
     }
 }
 

@@ -17,19 +17,13 @@ use crate::shard::RunError;
 pub(super) struct Proposed(Arc<Shared>);
 
 /// A client's part in a proposal. Dropping it before the answer withdraws the proposal (`LeavingWithdraws`).
-pub(super) struct Seat {
+pub(crate) struct Seat {
     shared: Arc<Shared>,
     steps: Range<usize>,
 }
 
 /// Holds a client's [`Answer`].
-pub struct Receipt(Source);
-
-enum Source {
-    /// Its proposal has ended.
-    Merged(Seat),
-    Alone(Ending, Range<usize>),
-}
+pub struct Receipt(Seat);
 
 /// How a proposal has ended for one of its clients.
 #[derive(Clone, Copy)]
@@ -46,15 +40,9 @@ struct Shared {
 
 struct Ending {
     /// An empty outcome if nothing has run.
-    result: Result<Box<Outcome>, RunError>,
+    result: Result<Outcome, RunError>,
     at: RoundTime,
     trace: Option<TraceId>,
-}
-
-impl Ending {
-    fn new(result: Result<Box<Outcome>, RunError>, trace: Option<TraceId>) -> Ending {
-        Ending { result, at: RoundTime::now(), trace }
-    }
 }
 
 impl Proposed {
@@ -67,8 +55,8 @@ impl Proposed {
     }
 
     /// Wakes the clients.
-    pub(super) fn end(&self, result: Result<Box<Outcome>, RunError>, trace: Option<TraceId>) {
-        self.0.ending.set(Ending::new(result, trace)).ok();
+    pub(super) fn end(&self, result: Result<Outcome, RunError>, trace: Option<TraceId>) {
+        self.0.ending.set(Ending { result, at: RoundTime::now(), trace }).ok();
     }
 }
 
@@ -82,31 +70,18 @@ impl Drop for Proposed {
 
 impl Seat {
     /// Waits until the proposal has ended.
-    pub(super) async fn receipt(self) -> Receipt {
+    pub(crate) async fn receipt(self) -> Receipt {
         self.shared.ending.wait().await;
-        Receipt(Source::Merged(self))
+        Receipt(self)
     }
 }
 
 impl Receipt {
-    /// For a request that was proposed without company.
-    pub(super) fn alone(
-        result: Result<Box<Outcome>, RunError>,
-        trace: Option<TraceId>,
-        steps: usize,
-    ) -> Receipt {
-        Receipt(Source::Alone(Ending::new(result, trace), 0..steps))
-    }
-
     /// How the client's request has ended.
     #[inline]
     pub fn answer(&self) -> Answer<'_> {
-        match &self.0 {
-            Source::Merged(Seat { shared, steps }) => {
-                Answer { ending: shared.ending.get().expect("a seat has waited for its receipt"), steps }
-            }
-            Source::Alone(ending, steps) => Answer { ending, steps },
-        }
+        let Seat { shared, steps } = &self.0;
+        Answer { ending: shared.ending.get().expect("a seat has waited for its receipt"), steps }
     }
 }
 
@@ -153,16 +128,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lone_request_has_replies_only_if_all_its_steps_ran() {
+    fn a_request_has_replies_only_if_all_its_steps_ran() {
         let receipt = |steps_run: usize| {
             let ends = (1..=steps_run).map(|step| 5 * step).collect();
             let outcome = Outcome { replies: b"+OK\r\n".repeat(steps_run), ends, ..Outcome::default() };
-            Receipt::alone(Ok(Box::new(outcome)), None, 2)
+            let proposed = Proposed::default();
+            proposed.end(Ok(outcome), None);
+            proposed.seat(0..2).receipt().now_or_never().unwrap()
         };
         assert_eq!(receipt(2).answer().replies().unwrap().ends, [5, 10]);
         assert!(receipt(1).answer().replies().is_none());
         assert_eq!(receipt(1).answer().outcome().unwrap().unwrap().ends, [5]);
         assert_eq!(receipt(0).answer().outcome(), Ok(None));
+    }
+
+    /// `LeavingWithdraws`.
+    #[test]
+    fn only_a_client_that_leaves_before_the_end_withdraws_the_proposal() {
+        for has_ended in [false, true] {
+            let proposed = Proposed::default();
+            let seat = proposed.seat(0..1);
+            if has_ended {
+                proposed.end(Ok(Outcome::default()), None);
+            }
+            drop(seat);
+            assert_eq!(proposed.withdrawal().is_withdrawn(), !has_ended);
+        }
     }
 
     #[test]

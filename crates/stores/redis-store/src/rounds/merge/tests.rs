@@ -73,8 +73,8 @@ fn a_request_that_concerns_its_connection_or_may_have_a_long_reply_is_not_plain(
     {
         assert!(!is_plain(&format!("set key value; {other}")), "{other}");
     }
-    assert!(!is_plain(&format!("set key {}", "v".repeat(PART_MAX.bytes))));
-    assert!(!is_plain(&["incr n"; PART_MAX.steps + 1].join("; ")));
+    assert!(!is_plain(&format!("set key {}", "v".repeat(MERGED_MAX.bytes))));
+    assert!(!is_plain(&["incr n"; MERGED_MAX.steps + 1].join("; ")));
     assert!(Plain::of(&Request::Batch(Batch::default())).is_none());
 }
 
@@ -99,9 +99,9 @@ fn a_withdrawn_request_answers_nobody() {
 fn a_merged_request_is_bounded_and_belongs_to_no_connection() {
     let client = ClientId { origin: Origin { member: 1, incarnation: 1 }, number: 7 };
     for (line, clients) in
-        [("incr n".to_owned(), MERGED_MAX.steps), (format!("set k {}", "v".repeat(2000)), 4)]
+        [("incr n".to_owned(), MERGED_MAX.steps), (format!("set k {}", "v".repeat(2000)), 6)]
     {
-        let requests = vec![request(&line, Batch { client, ..Batch::default() }); 100];
+        let requests = vec![request(&line, Batch { client, ..Batch::default() }); 200];
         let (first, _) = merge(&requests).remove(0);
         assert_eq!(first.clients, clients);
         assert!(matches!(first.request, Request::Batch(batch) if batch.client.number == 0));
