@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api_types::placement::ADDED_MEMBERS_PATH;
 use http::Request;
-use keyspaces::{Feature, Keyspaces};
+use keyspaces::Keyspaces;
 use service_kit::{ApiError, Identity, Route, json};
 use serving::http::Body;
 use serving::routes::{Access, Operation, Outcome, Schema, handler};
@@ -40,8 +40,8 @@ async fn add(keyspaces: Arc<Keyspaces>, _: Identity, request: Request<Body>) -> 
     if added.values().any(|name| name.len() > NAME_BYTES_MAX) {
         return Err(ApiError::invalid(format_args!("a name has at most {NAME_BYTES_MAX} bytes")));
     }
-    if !keyspaces.default_store().version().has(Feature::HistoryIdentity) {
-        return Err(ApiError::conflict("such names are stored from cluster version 6"));
+    if !keyspaces.default_store().trusts_peers() {
+        return Err(ApiError::conflict("such names are not stored under PBFT"));
     }
     loop {
         let (generation, names) = read(&keyspaces, added.clone()).await?;

@@ -97,7 +97,8 @@ async fn tell_peers(host: Host, name: String, mut allowances: watch::Receiver<Ve
     while allowances.changed().await.is_ok() {
         let fields = |it: &Allowance| (it.keyspace.clone(), it.shard, it.size_bytes, it.bytes_max);
         let notice = (name.clone(), allowances.borrow_and_update().iter().map(fields).collect());
-        if host.rpc().is_enabled() {
+        // Under PBFT a lie could make the others evict.
+        if host.trusts_peers() {
             host.ask_peers(&ALLOWANCES, &notice, TELL_TIMEOUT).await;
         }
     }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use budget::{Resource, disk, memory};
 use futures_util::future::ready;
-use keyspaces::{DEFAULT, Feature, Keyspaces, SYSTEM};
+use keyspaces::{DEFAULT, Keyspaces, SYSTEM};
 use rpc::{Codec, Method};
 use serving::supervise;
 use types::NodeId;
@@ -39,11 +39,11 @@ const HEARD_FOR: Duration = Duration::from_secs(4);
 /// An eventual keyspace with fewer replicas needs each of them.
 const RING_REPLICAS_MIN: u32 = 3;
 
-/// A member's name, its free bytes, and the keyspaces that it has no room for. An earlier release declines it.
+/// A member's name, its free bytes, and the keyspaces that it has no room for.
 const SHORTAGE: Method<(String, u64, Vec<String>), ()> =
     Method::new("disk.shortage", Codec::JSON, Codec::EMPTY);
 
-/// The id of a member that is short, whether or not it is spared. It needs `Feature::ReplicaRepair`.
+/// The id of a member that is short, whether or not it is spared.
 const STILL_SHORT: Method<u64, ()> = Method::new("disk.short", Codec::JSON, Codec::EMPTY);
 
 /// When each other member last said that it is short.
@@ -79,9 +79,9 @@ async fn report(Context { host, keyspaces, config, health, .. }: Context, others
             had_room_at = Instant::now();
         }
         let mut short = short_keyspaces(&keyspaces);
-        let is_short = !short.is_empty() && keyspaces.has(Feature::ReplicaRepair);
+        let is_short = !short.is_empty();
         short_since = is_short.then(|| short_since.unwrap_or_else(Instant::now));
-        if is_short && host.rpc().is_enabled() && Instant::now() >= repeat_at {
+        if is_short && Instant::now() >= repeat_at {
             host.ask_peers(&STILL_SHORT, &host.member_id(), TELL_TIMEOUT).await;
             repeat_at = Instant::now() + REPEAT_INTERVAL;
         }
@@ -98,9 +98,7 @@ async fn report(Context { host, keyspaces, config, health, .. }: Context, others
             short.clear();
         }
         // A member with room says nothing, so that an idle cluster stays silent.
-        if host.rpc().is_enabled()
-            && (short != told || !short.is_empty() && told_at.elapsed() >= REPEAT_INTERVAL)
-        {
+        if short != told || (!short.is_empty() && told_at.elapsed() >= REPEAT_INTERVAL) {
             let notice =
                 (config.members.name.clone(), disk::space().map_or(0, |space| space.free_bytes), short);
             host.ask_peers(&SHORTAGE, &notice, TELL_TIMEOUT).await; // one that is lost is repeated, or expires

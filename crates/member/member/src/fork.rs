@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use http::{Request, StatusCode};
 use rpc::{CallError, Codec, Method};
 use service_kit::fork::OpenWork;
-use service_kit::{ApiError, Feature, Host, Identity, Route, Store, StoreError, json};
+use service_kit::{ApiError, Host, Identity, Route, Store, StoreError, json};
 use serving::health::{Condition, Report};
 use serving::http::Body;
 use serving::prometheus::{Collector, Text};
@@ -163,11 +163,6 @@ impl Forks {
     async fn system(&self) -> Result<Store, ApiError> {
         let system = self.host.system()?;
         system.barrier().await?;
-        if !self.host.has(Feature::Forks) {
-            return Err(ApiError::conflict(
-                "forks are recorded from cluster version 5; until `althing upgrade finalize`, open work goes on at once",
-            ));
-        }
         if system.is_read_only() {
             return Err(ApiError::conflict(
                 "this cluster takes no writes, and runs no work; ask the primary",

@@ -77,9 +77,7 @@ async fn list(context: Context, _: Identity, request: Request<Body>) -> Outcome 
             Err(error) => {
                 reached!("a listing of operations lacks a member");
                 let error = match error.cause() {
-                    rpc::Cause::Declined => {
-                        "it runs release 0.7.0 or older, or is starting or stopping".to_owned()
-                    }
+                    rpc::Cause::Declined => "it is starting or stopping".to_owned(),
                     cause => cause.to_string(),
                 };
                 unreachable.push(UnreachableMember { member, error });

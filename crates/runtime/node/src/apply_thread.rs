@@ -265,7 +265,7 @@ impl<B: Binding> ApplyThread<B> {
         let state = self.applier.checkpoint().map_err(|error| self.failed(&error))?.boxed();
         let views = &self.node.shared.views;
         if let Some(audits) = &mut self.node.audits
-            && audits.schedule.choose(self.applier.time(), views.churn.size_bytes(), self.applier.version())
+            && audits.schedule.choose(self.applier.time(), views.churn.size_bytes())
         {
             audits.to.post(views.open(ViewOwner::Audit, state));
         }

@@ -24,7 +24,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use disk::{StateEngine, hurried};
 use sim_hooks::reached;
-use state_machine::Version;
 use tokio::sync::oneshot::error::TryRecvError as NoAnswer;
 use transport::{PeerRpc, Peers, question_frame};
 use types::{NodeId, Slot, WallTime};
@@ -61,9 +60,6 @@ const TABLES_PER_DOUBLING: usize = 256;
 /// The digest stops pausing once its view pins one part in this many of the state.
 const HURRY_SHARE: u64 = 64;
 
-/// Before this version, a member of an earlier release may choose any multiple, and needs the others' digests for it.
-const SPACED_FROM: Version = Version(6);
-
 /// A state that takes less time at the scrub's pace is audited at every multiple.
 const PERIOD_MS_MIN: u64 = 1_000;
 
@@ -86,11 +82,11 @@ impl AuditSchedule {
 
     /// Whether a candidate is the first of its period, which is about the time of a digest of `memory_bytes` at the scrub's pace.
     /// Periods are powers of two, so a diverged replica of another size still shares audits with the others.
-    pub(crate) fn choose(&mut self, time: WallTime, memory_bytes: u64, version: Version) -> bool {
+    pub(crate) fn choose(&mut self, time: WallTime, memory_bytes: u64) -> bool {
         let period_ms = (memory_bytes.saturating_mul(1_000) / self.bytes_per_second).next_power_of_two();
         let period_of = |time: WallTime| time.0.unsigned_abs() / period_ms;
         let is_first = self.last.replace(time).is_none_or(|last| period_of(last) != period_of(time));
-        is_first || period_ms < PERIOD_MS_MIN || version < SPACED_FROM
+        is_first || period_ms < PERIOD_MS_MIN
     }
 }
 
@@ -313,15 +309,13 @@ mod tests {
 
     #[test]
     fn large_replicas_rest_between_audits_and_share_some_whatever_their_sizes_and_starts() {
-        let chosen = |first: i64, mib: u64, version| {
+        let chosen = |first: i64, mib: u64| {
             let mut schedule = AuditSchedule::new(1, 4 << 20);
-            Vec::from_iter(
-                (first..60).filter(|tens| schedule.choose(WallTime(tens * 10_000), mib << 20, version)),
-            )
+            Vec::from_iter((first..60).filter(|tens| schedule.choose(WallTime(tens * 10_000), mib << 20)))
         };
-        assert_eq!(chosen(0, 1_000, SPACED_FROM), [0, 27, 53]);
-        assert_eq!(chosen(5, 400, SPACED_FROM), [5, 14, 27, 40, 53]);
-        assert_eq!([chosen(0, 0, SPACED_FROM).len(), chosen(0, 1_000, Version(5)).len()], [60, 60]);
+        assert_eq!(chosen(0, 1_000), [0, 27, 53]);
+        assert_eq!(chosen(5, 400), [5, 14, 27, 40, 53]);
+        assert_eq!(chosen(0, 0).len(), 60);
     }
 
     #[test]

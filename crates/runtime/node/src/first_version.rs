@@ -59,7 +59,8 @@ pub(crate) fn check_peers(
             // That member has taken the step already, for the whole cluster.
             return Ok(());
         }
-        oldest = Some(StartError::OldCluster { url, version });
+        // A member that is bound to nothing shows as version 1 in `upgrade status`.
+        oldest = Some(StartError::OldCluster { url, version: version.max(Version::BASE) });
     }
     oldest.map_or(Ok(()), Err)
 }
@@ -123,4 +124,60 @@ pub(crate) fn bind(
 
 fn stored_version(member: &Path) -> Result<Version, StartError> {
     Ok(MemberIdentity::read_versioned(member)?.map_or(Version::UNBOUND, |(_, version)| version))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::TcpListener;
+
+    use transport::{HELLO_LEN, JoinResponse, Verdict, answer_frame, with_version};
+    use types::Wire;
+
+    use super::*;
+    use crate::cluster::Cluster;
+    use crate::identify::identify;
+
+    #[test]
+    fn old_data_is_not_started_beside_a_member_that_runs_at_an_old_version() {
+        let refusal = check_beside(&[Some(Version(6)), None]).unwrap_err();
+        assert!(matches!(refusal, StartError::OldCluster { version: Version(6), .. }), "{refusal}");
+    }
+
+    #[test]
+    fn old_data_is_started_if_the_others_are_down_or_one_has_taken_the_step() {
+        check_beside(&[None, None]).unwrap();
+        check_beside(&[Some(Version(6)), Some(Version::OLDEST_SERVED)]).unwrap();
+    }
+
+    /// Checks a member that is bound to no version. Each other member is bound to the given one, or is down.
+    fn check_beside(others: &[Option<Version>]) -> Result<(), StartError> {
+        let listeners = Vec::from_iter(others.iter().map(|_| TcpListener::bind("127.0.0.1:0").unwrap()));
+        let mut members = vec![("own".to_owned(), vec!["http://127.0.0.1:1".to_owned()])];
+        for (index, listener) in listeners.iter().enumerate() {
+            members.push((format!("n{index}"), vec![format!("http://{}", listener.local_addr().unwrap())]));
+        }
+        let cluster = Cluster::new(members, "test").unwrap();
+        // An ephemeral member gets its identity from the flags alone.
+        let mut config = Config::new("own", cluster, Storage::Ephemeral);
+        let (protocol, Identified { identity, .. }) = identify(&config).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        config.storage = Storage::Directory(directory.path().to_owned());
+        for (listener, version) in listeners.into_iter().zip(others) {
+            let Some(version) = *version else { continue };
+            let response = JoinResponse {
+                cluster: identity.cluster,
+                protocol: with_version(identity.protocol, version),
+                membership: identity.known.clone(),
+                started: Vec::new(),
+            };
+            std::thread::spawn(move || {
+                let (mut stream, _) = listener.accept().unwrap();
+                stream.read_exact(&mut [0; HELLO_LEN]).unwrap();
+                stream.write_all(&Verdict::Welcome.encode()).unwrap();
+                stream.write_all(&answer_frame(0, &response.to_bytes())).unwrap();
+            });
+        }
+        check_peers(&config, protocol, &Identified { identity, is_written: true })
+    }
 }

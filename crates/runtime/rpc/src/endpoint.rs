@@ -14,7 +14,6 @@ use types::NodeId;
 use crate::client::{Call, Client};
 use crate::declined::Declined;
 use crate::error::{CallError, Cause};
-use crate::legacy::{Legacy, Link};
 use crate::limits::MESSAGE_BYTES_MAX;
 use crate::method::{Method, StreamMethod};
 use crate::registry::{Handler, Registration, Registry, StreamTaker};
@@ -24,16 +23,14 @@ use crate::stream::Stream;
 /// Calls other members, and serves their calls. It needs no quorum. Cheap to clone.
 #[derive(Clone)]
 pub struct Rpc {
-    pub(crate) shared: Arc<Shared>,
+    shared: Arc<Shared>,
     /// The cluster id of the group or ring whose methods these are; 0 for those of the member.
-    pub(crate) scope: u64,
-    pub(crate) link: Link,
+    scope: u64,
 }
 
-pub(crate) struct Shared {
+struct Shared {
     client: Client,
-    pub(crate) server: Server,
-    pub(crate) legacy: Legacy,
+    server: Server,
 }
 
 /// Accepts other members' calls until it is stopped or dropped.
@@ -50,19 +47,9 @@ impl Rpc {
         let (transport, stop, mut tasks) = (node.transport().clone(), watch::Sender::new(()), JoinSet::new());
         let mut incoming = transport.listen_rpc();
         let client = Client::new(transport.clone());
-        let server = Server {
-            transport,
-            node: node.clone(),
-            registry: Registry::default(),
-            sending: watch::Sender::default(),
-        };
-        let legacy = Legacy::start(&node, &mut tasks);
-        let shared = Arc::new(Shared { client, server: server.clone(), legacy });
-        let rpc = Rpc { shared, scope: 0, link: Link::Group(node) };
-        supervisor::spawn_in(
-            &mut tasks,
-            supervisor::report_panic("calls from older members", rpc.serve_legacy()),
-        );
+        let server =
+            Server { transport, node, registry: Registry::default(), sending: watch::Sender::default() };
+        let rpc = Rpc { shared: Arc::new(Shared { client, server: server.clone() }), scope: 0 };
         let stopping = stop.subscribe();
         let accept = async move {
             while let Some((member, socket)) = incoming.accept().await {
@@ -79,12 +66,12 @@ impl Rpc {
 
     /// The same, for methods that belong to one group. They reach only handlers that were registered for that group.
     pub fn in_group(&self, group: &node::Handle) -> Rpc {
-        Rpc { shared: self.shared.clone(), scope: group.cluster_id(), link: Link::Group(group.clone()) }
+        self.in_scope(group.cluster_id())
     }
 
-    /// Whether calls use the RPC connections, and not those of consensus.
-    pub fn is_enabled(&self) -> bool {
-        self.shared.server.transport.version().has(node::Feature::PeerRpc)
+    /// As [`in_group`](Rpc::in_group), for the group or ring with this cluster id.
+    pub fn in_scope(&self, cluster_id: u64) -> Rpc {
+        Rpc { shared: self.shared.clone(), scope: cluster_id }
     }
 
     /// Whether `member` is up and reachable, as far as group 0's connections tell. If not, calls to it fail at once.
@@ -165,34 +152,21 @@ impl Rpc {
 
     /// Returns when the output of every stream has ended. A member that stops should wait for that.
     pub fn drained(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            self.shared.server.sending.closed().await;
-            self.shared.legacy.drained().await;
-        })
+        Box::pin(self.shared.server.sending.closed())
     }
 
     /// Boxed and not generic, like the next two, so that HTTP/2 is compiled here and not again in every caller's crate.
     fn send_call(&self, call: Call) -> BoxFuture<'_, Result<Bytes, CallError>> {
-        Box::pin(async move {
-            match self.is_enabled() {
-                true => self.shared.client.call(&call).await,
-                false => self.call_legacy(&call).await,
-            }
-        })
+        Box::pin(async move { self.shared.client.call(&call).await })
     }
 
     fn open_stream(&self, call: Call) -> BoxFuture<'_, Result<Stream, CallError>> {
-        Box::pin(async move {
-            match self.is_enabled() {
-                true => self.shared.client.open(&call, self.shared.server.sending.subscribe()).await,
-                false => self.open_legacy(call).await,
-            }
-        })
+        Box::pin(async move { self.shared.client.open(&call, self.shared.server.sending.subscribe()).await })
     }
 
     fn run_own_handler(&self, name: &'static str, request: Bytes) -> BoxFuture<'_, Result<Bytes, CallError>> {
         Box::pin(async move {
-            let route = self.shared.server.registry.find(self.scope, |registered| registered == name);
+            let route = self.shared.server.registry.find(self.scope, name);
             let route = route.ok_or(CallError::NotSent(Cause::Declined))?;
             match &route.handler {
                 Handler::Call(handler) => route.finish(handler(request)).await,

@@ -24,8 +24,7 @@ pub enum Cause {
     /// The member is paused or overloaded.
     #[error("the member did not answer in time")]
     TimedOut,
-    /// The member has no handler: it lacks the method, or is starting or stopping. Releases up to 0.6.0, and all members below cluster
-    /// version 2, also answer so when a handler declines.
+    /// The member has no handler: it lacks the method, or is starting or stopping.
     #[error("the member does not serve it now")]
     Declined,
     /// The handler has declined.

@@ -1,18 +1,15 @@
 //! Typed, bounded calls and streams between members, on HTTP/2 connections that carry no consensus traffic.
 //!
 //! ```text
-//!   Rpc::call, Rpc::open ─┬─▶ client ══ HTTP/2, through the peer port ══▶ server ─┬─▶ the method's handler
-//!                         └─▶ legacy ── a group's own connections ──────▶ legacy ─┘
+//!   Rpc::call, Rpc::open ──▶ client ══ HTTP/2, through the peer port ══▶ server ──▶ the method's handler
 //! ```
-//!
-//! A member sends through [`legacy`] until the cluster version allows the RPC connections. It always serves both.
 //!
 //! Invariants:
 //! - AtMostOnce   A request is sent once. After [`CallError::NotSent`] it has had no effect, and never will.
 //! - Bounded      Messages, calls in flight and buffered bytes have limits (`limits`). A sender at a limit waits.
-//! - Cancelled    On an RPC connection, a handler is dropped when its caller has left. Handlers must be cancel safe.
+//! - Cancelled    A handler is dropped when its caller has left. Handlers must be cancel safe.
 //! - NotStale     After a pause of the process, a handler first waits a moment for the news that its caller has left.
-//! - MembersOnly  Only a current member is served on an RPC connection.
+//! - MembersOnly  Only a current member is served.
 //!
 //! Not here: sockets, greetings and TLS (`transport`), and the choice of the member to call.
 
@@ -21,7 +18,6 @@ mod declined;
 mod endpoint;
 mod error;
 mod keepalive;
-pub mod legacy;
 mod limits;
 mod method;
 mod registry;

@@ -1,4 +1,4 @@
-//! The handlers of this member, which both transports look up.
+//! The handlers of this member.
 
 use std::fmt;
 use std::pin::Pin;
@@ -53,10 +53,10 @@ impl Registry {
         Registration { registry: self.clone(), route, _registered: sender }
     }
 
-    /// The newest route of `scope` whose name matches.
-    pub(crate) fn find(&self, scope: u64, matches: impl Fn(&'static str) -> bool) -> Option<Arc<Route>> {
+    /// The newest route of `scope` with this name.
+    pub(crate) fn find(&self, scope: u64, name: &str) -> Option<Arc<Route>> {
         let routes = self.0.read().ignore_poison();
-        routes.iter().rfind(|route| route.scope == scope && matches(route.name)).cloned()
+        routes.iter().rfind(|route| route.scope == scope && route.name == name).cloned()
     }
 }
 

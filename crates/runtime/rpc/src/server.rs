@@ -40,7 +40,7 @@ const ERRORS: [(StatusCode, CallError); 5] = [
     (StatusCode::GONE, CallError::Unknown(Cause::Declined)),
 ];
 
-/// The header that says why a handler has declined. Older releases neither send nor read it.
+/// The header that says why a handler has declined.
 const REASON: HeaderName = HeaderName::from_static("reason");
 
 #[derive(Clone)]
@@ -93,7 +93,7 @@ impl Server {
 
     fn route(&self, path: &str) -> Option<Arc<Route>> {
         let (scope, name) = path.strip_prefix('/')?.split_once('/')?;
-        self.registry.find(u64::from_str_radix(scope, 16).ok()?, |known| known == name)
+        self.registry.find(u64::from_str_radix(scope, 16).ok()?, name)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Calls and streams between real members on loopback, over both transports.
+//! Calls and streams between real members on loopback.
 #![allow(clippy::unwrap_used)]
 
 use std::future::{pending, ready};
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::Change;
-use etcd_store::{Cluster, Config, Node, PeerTls, Storage, Version};
+use etcd_store::{Cluster, Config, Node, PeerTls, Storage};
 use rpc::{CallError, Cause, Codec, Declined, Listener, Method, Registration, Rpc, Stream, StreamMethod};
 use tls::testing::{Authority, Wish};
 use tls::{Options, Tls};
@@ -25,58 +25,53 @@ const PIPE: StreamMethod<bool> = StreamMethod::new("pipe", Codec::WIRE);
 
 const UNWANTED: Declined = Declined::new("the request is not wanted");
 const TIMEOUT: Duration = Duration::from_secs(60);
-const BOTH: [Version; 2] = [Version::BASE, Version::SUPPORTED];
+/// How [`UNWANTED`] reaches a caller.
+const REFUSAL: CallError = CallError::NotSent(Cause::DeclinedBecause(UNWANTED));
 
 #[sim_test::test(multi_thread)]
-async fn a_call_is_answered_and_leaves_the_consensus_connections_from_version_2() {
+async fn a_call_is_answered_apart_from_the_consensus_connections() {
     let authority = Authority::new();
     for authority in [None, Some(&authority)] {
-        let [caller, callee] = start(Version::BASE, authority).await;
+        let [caller, callee] = start(authority).await;
         let _echo = callee.rpc.serve(&ECHO, |request| ready(Ok(request)));
         let request = pattern(3 << 20);
-        for version in BOTH {
-            caller.config.port.version.raise(version).unwrap();
-            let before = callee.consensus_bytes();
-            assert!(caller.rpc.call(callee.id(), &ECHO, &request, TIMEOUT).await.unwrap() == request);
-            let is_beside_heartbeats = callee.consensus_bytes() - before >= request.len() as u64;
-            assert_eq!(is_beside_heartbeats, version == Version::BASE);
-        }
+        let before = callee.consensus_bytes();
+        assert!(caller.rpc.call(callee.id(), &ECHO, &request, TIMEOUT).await.unwrap() == request);
+        assert!(callee.consensus_bytes() - before < request.len() as u64);
     }
 }
 
 #[sim_test::test(multi_thread)]
 async fn a_caller_learns_whether_its_request_may_have_had_an_effect() {
-    for version in BOTH {
-        let [caller, callee] = start(version, None).await;
-        let (rpc, id) = (&caller.rpc, callee.id());
-        let no_handler = Err(CallError::NotSent(Cause::Declined));
-        assert_eq!(rpc.call(id, &WAIT, &(), TIMEOUT).await, no_handler);
-        assert_eq!(callee.rpc.call_local(&WAIT, &()).await, no_handler);
-        let _declines = callee.rpc.serve(&WAIT, |()| ready(Err(UNWANTED)));
-        assert_eq!(rpc.call(id, &WAIT, &(), TIMEOUT).await, Err(unwanted(version)));
-        assert_eq!(callee.rpc.call_local(&WAIT, &()).await, Err(unwanted(Version::SUPPORTED)));
-        let _answers = callee.rpc.serve(&WAIT, |()| ready(Ok(())));
-        assert_eq!(rpc.call(id, &WAIT, &(), TIMEOUT).await, Ok(()));
-        let too_large = rpc.call(id, &ECHO, &vec![0; 64 << 20].into(), TIMEOUT).await;
-        assert_eq!(too_large, Err(CallError::NotSent(Cause::TooLarge)));
+    let [caller, callee] = start(None).await;
+    let (rpc, id) = (&caller.rpc, callee.id());
+    let no_handler = Err(CallError::NotSent(Cause::Declined));
+    assert_eq!(rpc.call(id, &WAIT, &(), TIMEOUT).await, no_handler);
+    assert_eq!(callee.rpc.call_local(&WAIT, &()).await, no_handler);
+    let _declines = callee.rpc.serve(&WAIT, |()| ready(Err(UNWANTED)));
+    assert_eq!(rpc.call(id, &WAIT, &(), TIMEOUT).await, Err(REFUSAL));
+    assert_eq!(callee.rpc.call_local(&WAIT, &()).await, Err(REFUSAL));
+    let _answers = callee.rpc.serve(&WAIT, |()| ready(Ok(())));
+    assert_eq!(rpc.call(id, &WAIT, &(), TIMEOUT).await, Ok(()));
+    let too_large = rpc.call(id, &ECHO, &vec![0; 64 << 20].into(), TIMEOUT).await;
+    assert_eq!(too_large, Err(CallError::NotSent(Cause::TooLarge)));
 
-        let (_hangs, mut started) = hang(&callee.rpc);
-        let late = rpc.call(id, &WAIT, &(), Duration::from_millis(100)).await;
-        assert_eq!(late, Err(CallError::Unknown(Cause::TimedOut)));
+    let (_hangs, mut started) = hang(&callee.rpc);
+    let late = rpc.call(id, &WAIT, &(), Duration::from_millis(100)).await;
+    assert_eq!(late, Err(CallError::Unknown(Cause::TimedOut)));
+    started.recv().await.unwrap();
+    let (lost, ()) = tokio::join!(rpc.call(id, &WAIT, &(), TIMEOUT), async {
         started.recv().await.unwrap();
-        let (lost, ()) = tokio::join!(rpc.call(id, &WAIT, &(), TIMEOUT), async {
-            started.recv().await.unwrap();
-            drop(callee);
-        });
-        assert_eq!(lost, Err(CallError::Unknown(Cause::Disconnected)));
-        until(|| !rpc.is_connected(id)).await;
-        assert_eq!(rpc.call(id, &WAIT, &(), TIMEOUT).await, Err(CallError::NotSent(Cause::Disconnected)));
-    }
+        drop(callee);
+    });
+    assert_eq!(lost, Err(CallError::Unknown(Cause::Disconnected)));
+    until(|| !rpc.is_connected(id)).await;
+    assert_eq!(rpc.call(id, &WAIT, &(), TIMEOUT).await, Err(CallError::NotSent(Cause::Disconnected)));
 }
 
 #[sim_test::test(multi_thread)]
 async fn a_broken_invariant_in_a_handler_is_reported_and_leaves_the_outcome_unknown() {
-    let [caller, callee] = start(Version::SUPPORTED, None).await;
+    let [caller, callee] = start(None).await;
     let _echo = callee.rpc.serve(&ECHO, |request: Bytes| async move {
         types::assert_invariant!(!request.is_empty(), NeverEmpty, "0 bytes");
         Ok(request)
@@ -92,7 +87,7 @@ async fn a_broken_invariant_in_a_handler_is_reported_and_leaves_the_outcome_unkn
 
 #[sim_test::test(multi_thread)]
 async fn handlers_end_when_their_callers_leave_and_the_connection_lasts() {
-    let [caller, callee] = start(Version::SUPPORTED, None).await;
+    let [caller, callee] = start(None).await;
     let (_hangs, mut started) = hang(&callee.rpc);
     let (mut calls, mut handlers, id) = (tokio::task::JoinSet::new(), Vec::new(), callee.id());
     let call = |rpc: Rpc| async move { rpc.call(id, &WAIT, &(), TIMEOUT).await };
@@ -114,7 +109,7 @@ async fn handlers_end_when_their_callers_leave_and_the_connection_lasts() {
 /// One thread runs both members, so the caller cancels before the callee's timer can fire.
 #[sim_test::test]
 async fn after_a_pause_a_call_is_served_only_if_its_caller_stays() {
-    let [caller, callee] = start(Version::SUPPORTED, None).await;
+    let [caller, callee] = start(None).await;
     let (report, mut served) = mpsc::unbounded_channel();
     let _echo = callee.rpc.serve(&ECHO, move |request: Bytes| {
         report.send(request.clone()).unwrap();
@@ -138,36 +133,34 @@ async fn after_a_pause_a_call_is_served_only_if_its_caller_stays() {
 
 #[sim_test::test(multi_thread)]
 async fn a_stalled_reader_stops_only_its_own_writer_and_misses_nothing() {
-    for version in BOTH {
-        let [caller, callee] = start(version, None).await;
-        let (_pipe, mut accepted) = pipes(&callee.rpc);
-        let declined = caller.rpc.open(callee.id(), &PIPE, &false, TIMEOUT).await;
-        assert_eq!(declined.unwrap_err(), unwanted(version));
+    let [caller, callee] = start(None).await;
+    let (_pipe, mut accepted) = pipes(&callee.rpc);
+    let declined = caller.rpc.open(callee.id(), &PIPE, &false, TIMEOUT).await;
+    assert_eq!(declined.unwrap_err(), REFUSAL);
 
-        let sent = pattern(4 << 20);
-        let mut stalled = caller.rpc.open(callee.id(), &PIPE, &true, TIMEOUT).await.unwrap();
-        let (mut far, copy) = (accepted.recv().await.unwrap(), sent.clone());
-        let writer = tokio::spawn(async move { far.write_all(&copy).await });
+    let sent = pattern(4 << 20);
+    let mut stalled = caller.rpc.open(callee.id(), &PIPE, &true, TIMEOUT).await.unwrap();
+    let (mut far, copy) = (accepted.recv().await.unwrap(), sent.clone());
+    let writer = tokio::spawn(async move { far.write_all(&copy).await });
 
-        let mut near = caller.rpc.open(callee.id(), &PIPE, &true, TIMEOUT).await.unwrap();
-        let mut far = accepted.recv().await.unwrap();
-        let upload = async {
-            near.write_all(&sent).await.unwrap();
-            near.shutdown().await.unwrap();
-        };
-        assert!(tokio::join!(upload, read_all(&mut far)).1 == sent);
-        far.write_all(b"thanks").await.unwrap();
-        drop(far);
-        assert_eq!(read_all(&mut near).await, b"thanks");
+    let mut near = caller.rpc.open(callee.id(), &PIPE, &true, TIMEOUT).await.unwrap();
+    let mut far = accepted.recv().await.unwrap();
+    let upload = async {
+        near.write_all(&sent).await.unwrap();
+        near.shutdown().await.unwrap();
+    };
+    assert!(tokio::join!(upload, read_all(&mut far)).1 == sent);
+    far.write_all(b"thanks").await.unwrap();
+    drop(far);
+    assert_eq!(read_all(&mut near).await, b"thanks");
 
-        assert!(!writer.is_finished());
-        assert!(read_all(&mut stalled).await == sent);
-    }
+    assert!(!writer.is_finished());
+    assert!(read_all(&mut stalled).await == sent);
 }
 
 #[sim_test::test(multi_thread)]
 async fn a_caller_that_still_writes_gets_the_last_bytes_of_a_member_that_stops() {
-    let [caller, callee] = start(Version::SUPPORTED, None).await;
+    let [caller, callee] = start(None).await;
     let (_pipe, mut accepted) = pipes(&callee.rpc);
     let mut near = caller.rpc.open(callee.id(), &PIPE, &true, TIMEOUT).await.unwrap();
     let sent = pattern(500 << 10);
@@ -179,14 +172,16 @@ async fn a_caller_that_still_writes_gets_the_last_bytes_of_a_member_that_stops()
 }
 
 #[sim_test::test(multi_thread)]
-async fn strangers_and_removed_members_are_refused() {
-    let [first, second, removed] = start(Version::SUPPORTED, None).await;
+async fn strangers_old_releases_and_removed_members_are_refused() {
+    let [first, second, removed] = start(None).await;
     let (_pipe, mut accepted) = pipes(&first.rpc);
     let _near = removed.rpc.open(first.id(), &PIPE, &true, TIMEOUT).await.unwrap();
     let mut far = accepted.recv().await.unwrap();
 
     let (cluster, id) = (first.node.handle().cluster_id(), removed.id());
-    assert_eq!(first.greet(cluster, second.id()), Verdict::SecondProcess);
+    assert_eq!(first.greet(cluster, second.id()), Verdict::NotFollowed);
+    // The process of a release before 0.8.0 has an id that is wholly random.
+    assert!(matches!(first.greet_as(cluster, second.id(), 0x1234_5678_9abc), Verdict::OtherProtocol(_)));
     assert_eq!(first.greet(cluster ^ 1, second.id()), Verdict::OtherCluster(cluster));
     assert_eq!(first.greet(cluster, NodeId(7)), Verdict::NotAMember);
 
@@ -221,9 +216,13 @@ impl Member {
 
     /// Asks it for an RPC connection.
     fn greet(&self, cluster: u64, from: NodeId) -> Verdict {
+        self.greet_as(cluster, from, transport::process_id(1))
+    }
+
+    fn greet_as(&self, cluster: u64, from: NodeId, incarnation: u64) -> Verdict {
         let (to, protocol) = (self.id(), self.node.handle().protocol());
         let hello =
-            Hello { purpose: Purpose::Rpc, protocol, cluster, from, to, incarnation: 0, signature: UNSIGNED };
+            Hello { purpose: Purpose::Rpc, protocol, cluster, from, to, incarnation, signature: UNSIGNED };
         let mut socket =
             TcpStream::connect(self.config.listen_peers[0].trim_start_matches("http://")).unwrap();
         socket.write_all(&hello.encode()).unwrap();
@@ -234,7 +233,7 @@ impl Member {
 }
 
 /// A cluster in memory whose members are all connected. With an authority they use TLS.
-async fn start<const N: usize>(version: Version, authority: Option<&Authority>) -> [Member; N] {
+async fn start<const N: usize>(authority: Option<&Authority>) -> [Member; N] {
     let scheme = if authority.is_some() { "https" } else { "http" };
     let urls = [(); N].map(|()| vec![format!("{scheme}://{}", sim_test::free_address())]);
     let named = urls.iter().enumerate().map(|(index, urls)| (format!("n{index}"), urls.clone()));
@@ -246,7 +245,6 @@ async fn start<const N: usize>(version: Version, authority: Option<&Authority>) 
         config.listen_peers = urls[index].clone();
         config.peer_tls = authority.map(|authority| certificates(authority, &config.name));
         let node = Node::start(&config).unwrap();
-        config.port.version.raise(version).unwrap();
         let (rpc, listener) = Rpc::start(node::Handle::clone(&node.handle()));
         Member { rpc, listener, node, config }
     });
@@ -288,15 +286,6 @@ fn pipes(rpc: &Rpc) -> (Registration, mpsc::UnboundedReceiver<Stream>) {
         is_wanted.then_some(move |stream| sender.send(stream).unwrap()).ok_or(UNWANTED)
     });
     (registration, accepted)
-}
-
-/// How [`UNWANTED`] reaches a caller.
-fn unwanted(version: Version) -> CallError {
-    CallError::NotSent(if version == Version::BASE {
-        Cause::Declined
-    } else {
-        Cause::DeclinedBecause(UNWANTED)
-    })
 }
 
 async fn until(condition: impl Fn() -> bool) {

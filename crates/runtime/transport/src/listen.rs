@@ -191,9 +191,9 @@ impl<D: Deliver> Acceptor<D> {
     /// # Errors
     /// The system refuses the thread that watches the shared connections.
     pub fn attach(self: &Arc<Self>) -> io::Result<()> {
-        if self.peers.may_share() {
+        if self.peers.is_sharing() {
             self.port.shared.attach(self.me.cluster, self.clone())?;
-            self.peers.share_connections();
+            self.peers.open_routes();
         }
         self.port.attach(self.me.cluster, self.clone());
         Ok(())

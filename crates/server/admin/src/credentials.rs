@@ -10,7 +10,7 @@ use etcd_machine::{AuthChange, AuthError, Command, CredentialChange, CredentialE
 use forwarding::Forwarder;
 use http::{HeaderValue, Request, StatusCode, header};
 use keyspaces::Keyspaces;
-use service_kit::{ApiError, DEFAULT, Feature, Host, Identity, Route, StoreError, json};
+use service_kit::{ApiError, DEFAULT, Host, Identity, Route, StoreError, json};
 use serving::http::Body;
 use serving::login::lasting;
 use serving::routes::{Access, Operation, Outcome, Schema, handler};
@@ -121,8 +121,8 @@ impl CredentialRoutes {
     async fn change(&self, identity: &Identity, user: String, change: CredentialChange) -> Outcome {
         let store = self.host.keyspace(DEFAULT)?.by(&identity.caller);
         store.barrier().await?;
-        if !self.host.has(Feature::Credentials) {
-            let why = "tokens and second passwords need cluster version 2: run `althing upgrade finalize` (a PBFT cluster stays at version 1)";
+        if !self.host.trusts_peers() {
+            let why = "tokens and second passwords are not available under PBFT";
             return Err(ApiError::new(StatusCode::PRECONDITION_FAILED, "not_upgraded", why));
         }
         let what = match &change {

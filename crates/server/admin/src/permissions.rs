@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 
 use etcd_machine::{AuthTable, ROOT, ReadError};
-use keyspaces::{DEFAULT, Feature, Keyspaces};
+use keyspaces::{DEFAULT, Keyspaces};
 use serving::health::{Condition, Report};
 use serving::prometheus::{Collector, Text};
 use types::sync::lock;
@@ -63,8 +63,8 @@ impl Collector for PermissionReview {
     fn write_metrics(&self, _: &mut Text) {}
 
     fn report_health(&self, report: &mut Report) {
-        // Before that, there is nothing that an operator could do.
-        if !self.keyspaces.has(Feature::ScopedPermissions) {
+        // PBFT has no scoped permissions, so there is nothing that an operator could do.
+        if !self.keyspaces.default_store().trusts_peers() {
             return;
         }
         let revision = self.keyspaces.default_store().reader().auth_status().revision;

@@ -12,7 +12,7 @@ use crossbeam_channel::Sender;
 use keyspaces::{GroupId, Keyspaces};
 use node::{MemberContext, MemberInfo};
 use protocol::Lane;
-use rpc::{Rpc, legacy};
+use rpc::Rpc;
 use transport::{
     Acceptor, Deliver, Frame, FrameError, Hello, LinkEvents, Outbox, PeerMetrics, PeerRegistry, Peers,
     PeersConfig, Purpose, Roster, UNSIGNED, introduction_frame,
@@ -33,7 +33,7 @@ pub(crate) enum PeerMessage {
 /// The connections in both directions.
 pub(crate) struct Links {
     peers: Arc<Peers>,
-    calls: legacy::Ring,
+    rpc: Rpc,
     traffic: Arc<PeerRegistry>,
     members: Arc<RwLock<BTreeSet<NodeId>>>,
     acceptor: Arc<Acceptor<Router>>,
@@ -48,7 +48,6 @@ pub(crate) struct Receivers {
 struct Router {
     core: Sender<Input>,
     peers: Arc<Peers>,
-    calls: legacy::Ring,
     members: Arc<RwLock<BTreeSet<NodeId>>>,
 }
 
@@ -82,12 +81,12 @@ impl Links {
         let Receivers { core, fault } = receivers;
         let roster = Roster::new(me.from, &Membership::default());
         let peers = Arc::new(Peers::new(peers_config, roster, Arc::new(LinkObserver(fault))));
-        let calls = legacy::Ring::new(keyspaces.rpc(), me.cluster, peers.clone());
+        let rpc = keyspaces.rpc().in_scope(me.cluster);
         let members = Arc::<RwLock<_>>::default();
-        let router = Router { core, peers: peers.clone(), calls: calls.clone(), members: members.clone() };
+        let router = Router { core, peers: peers.clone(), members: members.clone() };
         let acceptor = Arc::new(Acceptor::new(me, router, peers.clone(), config.port.clone())?);
         acceptor.attach()?;
-        Ok(Links { peers, calls, traffic, members, acceptor })
+        Ok(Links { peers, rpc, traffic, members, acceptor })
     }
 
     /// Dials the cluster's `members`, and ignores everybody else.
@@ -113,14 +112,13 @@ impl Links {
 
     /// Calls and serves this keyspace's methods.
     pub(crate) fn rpc(&self) -> &Rpc {
-        self.calls.rpc()
+        &self.rpc
     }
 
     /// Closes every connection, and waits for their threads.
     pub(crate) fn close(&self) {
         self.acceptor.detach();
         self.peers.stop();
-        self.calls.on_close();
     }
 }
 
@@ -148,9 +146,7 @@ impl Deliver for Router {
             match frame {
                 Frame::Protocol(bytes) => self.post(Input::Peer { from, message: Wire::from_bytes(bytes)? }),
                 // Round trips are measured by group 0's links.
-                Frame::Question { body, .. } if body == transport::rtt::PROBE => {}
-                Frame::Question { id, body } => self.calls.on_question(from, id, body),
-                Frame::Answer { id, body } => self.calls.on_answer(id, body),
+                Frame::Question { .. } | Frame::Answer { .. } => {}
                 Frame::Introduction(urls) => self.peers.introduce(from, urls),
             }
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
-use keyspaces::{ETCD, Feature};
+use keyspaces::ETCD;
 use rpc::{Codec, Method};
 
 use crate::forwarder::Forwarder;
@@ -23,7 +23,8 @@ impl Forwarder {
     }
 
     async fn tell_members(&self) {
-        if self.keyspaces.has(Feature::ScopedPermissions) {
+        // Under PBFT a member could hold up every change by not answering.
+        if self.host.trusts_peers() {
             self.host.announce_users().await;
         }
     }

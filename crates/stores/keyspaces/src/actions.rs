@@ -1,7 +1,6 @@
 //! The last things that the cluster did unasked, with their reasons. They are a cluster record, so every member can list them.
 
 use futures_util::future::BoxFuture;
-use node::Feature;
 use types::{WallTime, Wire};
 
 use crate::cluster::Keyspaces;
@@ -41,10 +40,10 @@ impl Keyspaces {
         Ok(Vec::from_bytes(self.record(RECORD)?.bytes).unwrap_or_default())
     }
 
-    /// Adds actions that have been taken, from `Feature::ReplicaRepair` on. If group 0 fails just then, only the log has them.
+    /// Adds actions that have been taken. If group 0 fails just then, only the log has them.
     pub fn record_actions(&self, actions: Vec<PastAction>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            if actions.is_empty() || !self.0.default.version().has(Feature::ReplicaRepair) {
+            if actions.is_empty() || !self.0.default.trusts_peers() {
                 return;
             }
             let append = |all: &mut Vec<PastAction>| {

@@ -12,7 +12,7 @@ use keyspace_catalog::memory_only::{is_memory_only, is_recorded_option};
 use keyspace_catalog::{
     Catalog, CatalogError, DEFAULT, EVENTUAL, Group, Keyspace, Member, SYSTEM, Spec, Update, check_zone,
 };
-use node::{Feature, MemberInfo, Version};
+use node::{MemberInfo, Version};
 
 use crate::cluster::Keyspaces;
 use crate::error::KeyspaceError;
@@ -46,7 +46,6 @@ impl Keyspaces {
     pub fn create<'a>(&'a self, spec: &'a Spec) -> BoxFuture<'a, Result<LocatedKeyspace, KeyspaceError>> {
         Box::pin(async move {
             self.check_spec(spec)?;
-            self.check_feature(spec).await?;
             if spec.replicas.is_some()
                 || spec.leader_zone.is_some()
                 || spec.model == EVENTUAL
@@ -61,9 +60,7 @@ impl Keyspaces {
                     let mut next = catalog.create(spec, members)?;
                     // A restored keyspace has the options of its backup.
                     let model = self.model(&spec.model).filter(|_| !self.is_restoring());
-                    for (option, value) in
-                        model.map_or(&[][..], |it| it.default_options(spec, self.0.default.version()))
-                    {
+                    for (option, value) in model.map_or(&[][..], |it| it.default_options(spec)) {
                         next = next.with_default_option(name, option, value)?;
                     }
                     let room = budget::disk::admit(spec.shards as u64 * NEW_SHARD_BYTES);
@@ -97,7 +94,7 @@ impl Keyspaces {
     /// Changes a keyspace's placement and options. Each member applies them when it learns of that.
     ///
     /// # Errors
-    /// They are invalid or cannot be met, the upgrade is not finalized, or group 0 is not available.
+    /// They are invalid or cannot be met, or group 0 is not available.
     pub fn update<'a>(
         &'a self,
         name: &'a str,
@@ -122,15 +119,11 @@ impl Keyspaces {
                 let (generation, seen) = self.observe(&is_resized).await?;
                 let keyspace =
                     seen.catalog.keyspace(name).ok_or_else(|| KeyspaceError::NotFound(name.to_owned()))?;
-                if !self.await_feature(Feature::KeyspaceUpdates).await {
-                    return invalid("keyspaces can be updated after `althing upgrade finalize`");
-                }
                 let spec = update.applied_to(keyspace);
                 if let Some(model) = self.model(&spec.model) {
                     model.check_update(keyspace, &spec).map_err(KeyspaceError::Invalid)?;
                 }
                 self.check_spec(&spec)?;
-                self.check_feature(&spec).await?;
                 let next = seen.update(name, update)?;
                 self.check_placed(&spec, &next)?;
                 if self.replace_catalog(generation, &next).await? {
@@ -162,11 +155,8 @@ impl Keyspaces {
                 // The catalog first: it is replaced only if no removal has begun since, so these members are still there.
                 let (generation, catalog) = self.stored_catalog()?;
                 let members = self.current_members().await?;
-                let catalog = if generation == 0 {
-                    self.first_catalog(&members)
-                } else {
-                    self.in_current_form(catalog)
-                };
+                let catalog =
+                    if generation == 0 { self.first_catalog(&members) } else { catalog.with_rows() };
                 let next = change(&catalog, &catalog_members(&members))?;
                 if next == catalog {
                     return Ok(next);
@@ -178,7 +168,8 @@ impl Keyspaces {
                 }
                 self.check_open_files(&catalog, &next)?;
                 // A new group commits nothing until all of its initial members are connected.
-                self.check_versions(&initial_members(&catalog, &next, members), Version::BASE).await?;
+                self.check_versions(&initial_members(&catalog, &next, members), Version::OLDEST_SERVED)
+                    .await?;
                 if self.replace_catalog(generation, &next).await? {
                     return Ok(next);
                 }
@@ -253,27 +244,6 @@ impl Keyspaces {
                 KeyspaceError::Invalid(format!("cannot start {added} more replicas: {cause}"))
             }),
         }
-    }
-
-    async fn check_feature(&self, spec: &Spec) -> Result<(), KeyspaceError> {
-        match self.model(&spec.model).and_then(|model| model.required_feature(spec)) {
-            Some(feature) if !self.await_feature(feature).await => Err(KeyspaceError::Invalid(
-                "these options can be set after `althing upgrade finalize`".to_owned(),
-            )),
-            _ => Ok(()),
-        }
-    }
-
-    /// Whether the cluster has `feature`, after a short wait: a new one raises its version just after its start.
-    pub(crate) async fn await_feature(&self, feature: Feature) -> bool {
-        const WAIT: Duration = Duration::from_secs(2);
-        const POLL_INTERVAL: Duration = Duration::from_millis(20);
-        let raised = async {
-            while !self.0.default.version().has(feature) {
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        };
-        tokio::time::timeout(WAIT, raised).await.is_ok()
     }
 
     fn check_spec(&self, spec: &Spec) -> Result<(), KeyspaceError> {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use keyspace_catalog::{Action, Catalog, CatalogError, Mode, Observation, Plan, Reason, Signals, Topology};
-use node::{Feature, Storage};
+use node::Storage;
 use types::{NodeId, WallTime};
 
 use crate::actions::PastAction;
@@ -51,10 +51,10 @@ impl Keyspaces {
     /// Sets how much the cluster does unasked.
     ///
     /// # Errors
-    /// The upgrade is not finalized, or group 0 is not available.
+    /// The cluster runs PBFT, or group 0 is not available.
     pub fn set_mode(&self, mode: Mode) -> BoxFuture<'_, Result<(), KeyspaceError>> {
         Box::pin(async move {
-            self.require_feature(Feature::SelfHealing).await?;
+            self.check_not_byzantine()?;
             self.update_catalog(|catalog, _| Ok::<_, CatalogError>(catalog.clone().with_mode(mode)))
                 .await
                 .map(drop)
@@ -64,14 +64,14 @@ impl Keyspaces {
     /// Leaves a member its replicas for `time` from now, even if it is down. Zero ends that. Returns when it ends.
     ///
     /// # Errors
-    /// There is no such member, the upgrade is not finalized, or group 0 is not available.
+    /// There is no such member, the cluster runs PBFT, or group 0 is not available.
     pub fn set_maintenance(
         &self,
         member: NodeId,
         time: Duration,
     ) -> BoxFuture<'_, Result<Option<WallTime>, KeyspaceError>> {
         Box::pin(async move {
-            self.require_feature(Feature::SelfHealing).await?;
+            self.check_not_byzantine()?;
             let until = (!time.is_zero()).then(|| from_now(time));
             self.update_catalog(|catalog, members| {
                 catalog.clone().with_maintenance(member, until, members).map_err(CatalogError::from)
@@ -82,35 +82,17 @@ impl Keyspaces {
     }
 
     /// Notes that a member which is about to be added as a learner is a standby, so that the cluster finishes adding it whatever
-    /// crashes. Before `Feature::SelfHealing` it does nothing.
+    /// crashes.
     ///
     /// # Errors
     /// Group 0 is not available.
     pub fn announce_standby(&self, member: NodeId) -> BoxFuture<'_, Result<(), KeyspaceError>> {
         Box::pin(async move {
-            if self.has(Feature::SelfHealing) {
-                self.update_catalog(|catalog, _| {
-                    Ok::<_, CatalogError>(catalog.clone().with_announced_standby(member))
-                })
-                .await?;
-            }
-            Ok(())
-        })
-    }
-
-    /// Waits briefly for a feature that an operator's request needs.
-    ///
-    /// # Errors
-    /// The upgrade is not finalized, or the cluster is Byzantine.
-    pub fn require_feature(&self, feature: Feature) -> BoxFuture<'_, Result<(), KeyspaceError>> {
-        Box::pin(async move {
-            self.check_not_byzantine()?;
-            match self.await_feature(feature).await {
-                true => Ok(()),
-                false => Err(KeyspaceError::Invalid(
-                    "this is possible after `althing upgrade finalize`".to_owned(),
-                )),
-            }
+            self.update_catalog(|catalog, _| {
+                Ok::<_, CatalogError>(catalog.clone().with_announced_standby(member))
+            })
+            .await
+            .map(drop)
         })
     }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use keyspace_catalog::{GroupId, Memory, Replica, ReplicaFault, ShardLoad};
 use node::Traffic;
-use types::{NodeId, Reader, Wire, WireError};
+use types::NodeId;
 
 use crate::commit_times::CommitTimes;
 use crate::downtime::Downtime;
@@ -37,8 +37,7 @@ pub(crate) struct Vitals {
     pub(crate) disk_room: Option<u64>,
     /// Ascending by group.
     pub(crate) replicas: Vec<ReplicaLoad>,
-    /// Sent only with `Feature::ReplicaRepair`: an earlier release drops a report that has it.
-    pub(crate) fitness: Option<Fitness>,
+    pub(crate) fitness: Fitness,
 }
 
 /// What a member can take, and how well its parts work.
@@ -72,29 +71,10 @@ pub(crate) struct ReplicaLoad {
 }
 
 types::wire_fields! {
+    Vitals { hears, broken_links, disk_room, replicas, fitness }
     ReplicaLoad { group, bytes, requests }
     Fitness { memory, in_memory, faults, sync_micros, is_avoided, stays_slow, misses_probes_of }
     FaultReport { group, replica, fault }
-}
-
-impl Wire for Vitals {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.hears.encode(out);
-        self.broken_links.encode(out);
-        self.disk_room.encode(out);
-        self.replicas.encode(out);
-        self.fitness.iter().for_each(|fitness| fitness.encode(out));
-    }
-
-    fn decode(input: &mut Reader) -> Result<Vitals, WireError> {
-        Ok(Vitals {
-            hears: Vec::decode(input)?,
-            broken_links: u32::decode(input)?,
-            disk_room: Option::decode(input)?,
-            replicas: Vec::decode(input)?,
-            fitness: (input.remaining() > 0).then(|| Fitness::decode(input)).transpose()?,
-        })
-    }
 }
 
 #[derive(Debug)]
@@ -212,7 +192,7 @@ impl Census {
     }
 
     pub(crate) fn fitness(&self, member: NodeId, now: Instant) -> Option<&Fitness> {
-        self.report(member, now)?.fitness.as_ref()
+        Some(&self.report(member, now)?.fitness)
     }
 
     pub(crate) fn sync_times_of_others(&self, now: Instant) -> Vec<Duration> {
@@ -289,13 +269,10 @@ mod tests {
     #[test]
     fn a_link_that_carries_reports_and_no_large_probes_is_broken() {
         let (mut census, mut now) = (Census::new(NodeId(1), INTERVAL, None), Instant::now());
-        let probing = Some(Fitness::default());
-        for (fitness, is_arriving, broken) in
-            [(None, false, 0), (probing.clone(), false, 1), (probing, true, 0)]
-        {
+        for (is_arriving, broken) in [(false, 1), (true, 0)] {
             for _ in 0..15 {
                 now += INTERVAL;
-                let vitals = Vitals { hears: vec![NodeId(1)], fitness: fitness.clone(), ..Vitals::default() };
+                let vitals = Vitals { hears: vec![NodeId(1)], ..Vitals::default() };
                 census.record(NodeId(2), vitals, now);
                 if is_arriving {
                     census.record_probe(NodeId(2), now);
@@ -315,15 +292,6 @@ mod tests {
             run(&mut census, &mut now, 4, Some(&[1]));
         }
         assert_eq!(census.overdue(), [NodeId(3)].into());
-    }
-
-    #[test]
-    fn a_report_without_fitness_has_the_bytes_of_cluster_version_3() {
-        let earlier = Vitals { broken_links: 7, ..Vitals::default() };
-        assert_eq!(earlier.to_bytes(), b"\0\0\0\0\x07\0\0\0\0\0\0\0\0"[..]);
-        for vitals in [Vitals { fitness: Some(Fitness::default()), ..earlier.clone() }, earlier] {
-            assert_eq!(Vitals::from_bytes(vitals.to_bytes()), Ok(vitals));
-        }
     }
 
     #[test]

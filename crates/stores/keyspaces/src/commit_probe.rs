@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use node::Feature;
 use rpc::{Codec, Method};
 use sim_hooks::planted;
 use types::NodeId;
@@ -17,7 +16,6 @@ use crate::census::INTERVAL;
 use crate::cluster::Keyspaces;
 use crate::commit_times::{CommitReport, SlowCommits, nth_shortest};
 
-/// It needs `Feature::CommitProbes`.
 const PROBE: Method<(), CommitReport> = Method::new("keyspaces.commit-probe", Codec::EMPTY, Codec::WIRE);
 
 /// Not a multiple of 100 ms, or each probe would begin just when the kernel renews a CPU quota.
@@ -50,9 +48,7 @@ pub(crate) async fn run(keyspaces: Keyspaces) {
     loop {
         let due = Instant::now() + PAUSE;
         tokio::time::sleep(PAUSE).await;
-        if keyspaces.has(Feature::CommitProbes) {
-            probe(&keyspaces, due).await;
-        }
+        probe(&keyspaces, due).await;
     }
 }
 

@@ -23,10 +23,7 @@ impl Keyspaces {
                 group.keyspace == DEFAULT || stopping.is_none_or(|id| group.node.voters().0.contains(&id))
             });
             let mut others = self.0.default.members();
-            // Until the RPC is enabled, a member may be of the first release, which ignores calls.
-            others.retain(|it| {
-                it.id != self.0.default.id() && Some(it.id) != stopping && self.rpc().is_enabled()
-            });
+            others.retain(|it| it.id != self.0.default.id() && Some(it.id) != stopping);
             let commits: Vec<_> = groups.iter().map(|group| test_replica(group, timeout)).collect();
             let pings: Vec<_> = others.iter().map(|it| self.rpc().call(it.id, &PING, &(), timeout)).collect();
             let (replicas, answers) = tokio::join!(join_all(commits), join_all(pings));

@@ -11,7 +11,7 @@ use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
 use budget::Resource;
-use node::{Feature, Storage};
+use node::Storage;
 use sim_hooks::planted;
 use tokio::task::JoinSet;
 use types::sync::lock;
@@ -197,12 +197,12 @@ pub(crate) async fn run(keyspaces: Keyspaces) {
             || budget::memory::shortages().values().any(|shortage| shortage.resource == Resource::Disk);
         keyspaces.disk_health().compare(
             others,
-            is_short && keyspaces.has(Feature::ReplicaRepair),
+            is_short && keyspaces.default_store().trusts_peers(),
             Instant::now(),
         );
         probes.try_join_next();
         let is_wanted =
-            keyspaces.has(Feature::ReplicaRepair) && keyspaces.default_store().members().len() > 1;
+            keyspaces.default_store().trusts_peers() && keyspaces.default_store().members().len() > 1;
         planted!(IdleDiskIsNotProbed => continue);
         if is_wanted && probes.is_empty() {
             let (health, path) = (keyspaces.0.disk_health.clone(), data_dir.join(FILE));

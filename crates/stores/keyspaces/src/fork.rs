@@ -99,7 +99,7 @@ impl Keyspaces {
         self.last_fork().map(Fork::history_after)
     }
 
-    /// Replaces the last fork by what `next` makes of it, and returns that. Before cluster version 6 nothing is stored.
+    /// Replaces the last fork by what `next` makes of it, and returns that. Under PBFT nothing is stored.
     ///
     /// # Errors
     /// Group 0 is not available. The change may still take effect.
@@ -113,7 +113,7 @@ impl Keyspaces {
                 let stored = self.record(RECORD)?;
                 let fork = next(Fork::from_value(&stored.bytes).map_err(unavailable)?);
                 let value = fork.as_ref().map(Fork::to_value).unwrap_or_default();
-                if !self.0.default.version().has(Feature::HistoryIdentity)
+                if !self.0.default.trusts_peers()
                     || stored.bytes == value
                     || self.set_record(RECORD, stored.generation, value.into()).await?
                 {

@@ -5,7 +5,7 @@ use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
 use keyspace_catalog::{Catalog, Fault, GroupId, Memory, Replica, ReplicaFault, SYSTEM, ShardLoad, Signals};
-use node::{Feature, Notice, Outage};
+use node::{Notice, Outage};
 use sim_hooks::planted;
 use types::sync::lock;
 use types::{NodeId, Wire};
@@ -33,7 +33,7 @@ const ELAPSED_MAX: Duration = Duration::from_secs(3);
 struct Faults(BTreeMap<(GroupId, Replica), Downtime>);
 
 impl Keyspaces {
-    /// The size and the request rate of each group, as its replicas have last reported them. Empty before `Feature::SelfHealing`.
+    /// The size and the request rate of each group, as its replicas have last reported them.
     pub fn shard_loads(&self) -> BTreeMap<GroupId, ShardLoad> {
         self.census().loads(Instant::now())
     }
@@ -111,15 +111,15 @@ impl Keyspaces {
         }
     }
 
-    fn report(&self, catalog: &Catalog, replicas: Vec<ReplicaLoad>, fitness: Option<Fitness>) {
+    fn report(&self, catalog: &Catalog, replicas: Vec<ReplicaLoad>, fitness: Fitness) {
         let (default, now) = (&self.0.default, Instant::now());
         let members: Vec<_> = default.members().iter().map(|member| member.id).collect();
         let hears = self.heard(&members);
         let mut census = self.census();
         census.update(&members, catalog.dead(), &hears, now);
         let broken_links = census.broken_links(default.id(), now) as u32;
-        let is_probing = fitness.is_some() && census.poll_probe(now);
-        let fitness = fitness.map(|it| Fitness { misses_probes_of: census.missed_probes(now), ..it });
+        let is_probing = census.poll_probe(now);
+        let fitness = Fitness { misses_probes_of: census.missed_probes(now), ..fitness };
         let vitals = Vitals { hears, broken_links, disk_room: budget::disk::room(), replicas, fitness };
         let bytes = vitals.to_bytes();
         census.record(default.id(), vitals, now);
@@ -189,7 +189,7 @@ async fn measure(keyspaces: &Keyspaces) {
             .filter_map(|replica| replica.handle.traffic())
             .for_each(|it| it.tick(now));
         let catalog = keyspaces.catalog();
-        if keyspaces.has(Feature::SelfHealing) && keyspaces.takes_part() {
+        if keyspaces.takes_part() {
             // A reshard moves requests from one group to another.
             let current: Vec<_> =
                 catalog.keyspaces().iter().map(|it| it.layout.clone()).filter(|it| !it.is_empty()).collect();
@@ -202,9 +202,8 @@ async fn measure(keyspaces: &Keyspaces) {
             );
             let stays_slow = slowness.is_overdue();
             let measured = keyspaces.clone();
-            let faults = keyspaces.has(Feature::ReplicaRepair).then(|| faults.observe(keyspaces, elapsed));
-            let measure =
-                move || (measured.replica_loads(), faults.map(|faults| measured.fitness(faults, stays_slow)));
+            let faults = faults.observe(keyspaces, elapsed);
+            let measure = move || (measured.replica_loads(), measured.fitness(faults, stays_slow));
             if let Some((replicas, fitness)) =
                 supervisor::propagate_panic(supervisor::spawn_blocking(measure).await)
             {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use consensus::Standing;
 use futures_util::future::BoxFuture;
 use keyspace_catalog::{Catalog, Group, Keyspace, VOTERS_MAX, VoterChangeError};
-use node::{Feature, Version};
+use node::Version;
 use rpc::{Codec, Method, Registration};
 use types::NodeId;
 
@@ -19,7 +19,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// An eventual keyspace that the member is still copying from members that are up.
 const COPYING: Method<(), Option<String>> = Method::new("rings.copying", Codec::EMPTY, Codec::WIRE);
 
-/// Served from `Feature::ReplicaRepair` on.
 pub(crate) const PING: Method<(), ()> = Method::new("keyspaces.ping", Codec::EMPTY, Codec::EMPTY);
 
 impl Keyspaces {
@@ -141,7 +140,7 @@ impl Keyspaces {
         // All rings have the same hosts among the members that are not dead, and each answers for all of them.
         let first = catalog.keyspaces().iter().find_map(|it| Some((&it.name, it.ring.as_ref()?)));
         let Some((name, ring)) = first else { return Ok(()) };
-        if !self.has(Feature::JoiningReplicas) || !catalog.holds_data(leaving) {
+        if !catalog.holds_data(leaving) {
             return Ok(());
         }
         for &member in &ring.hosts {

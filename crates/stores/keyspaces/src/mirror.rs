@@ -91,8 +91,7 @@ impl Keyspaces {
             loop {
                 self.barrier().await?;
                 let (generation, catalog) = self.stored_catalog()?;
-                let next =
-                    change(&self.in_current_form(catalog), &catalog_members(&self.current_members().await?))?;
+                let next = change(&catalog.with_rows(), &catalog_members(&self.current_members().await?))?;
                 if self.store_catalog(generation, &next).await? {
                     return Ok(next);
                 }

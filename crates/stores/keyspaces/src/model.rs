@@ -9,7 +9,7 @@ use std::sync::Arc;
 use consensus_dispatch::ProtocolName;
 use futures_util::future::BoxFuture;
 use keyspace_catalog::{GroupId, Keyspace, Spec};
-use node::{Config, Feature, Keyring, OfflineMember, RepairError, StartError, Version};
+use node::{Config, Keyring, OfflineMember, RepairError, StartError};
 use tokio::sync::oneshot;
 
 use crate::cluster::Keyspaces;
@@ -92,14 +92,8 @@ pub trait Model: Send + Sync + 'static {
         Ok(())
     }
 
-    /// What the cluster's version must have before `spec` is created, because older members would ignore its options. By default
-    /// nothing is needed.
-    fn required_feature(&self, _spec: &Spec) -> Option<Feature> {
-        None
-    }
-
-    /// The options that a new keyspace gets unless `spec` sets them, in a cluster of this `version`. By default there are none.
-    fn default_options(&self, _spec: &Spec, _version: Version) -> &'static [(&'static str, &'static str)] {
+    /// The options that a new keyspace gets unless `spec` sets them. By default there are none.
+    fn default_options(&self, _spec: &Spec) -> &'static [(&'static str, &'static str)] {
         &[]
     }
 

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use keyspace_catalog::{Catalog, CatalogError, Member, Mode, Topology};
-use node::{Feature, MemberInfo};
+use node::MemberInfo;
 use types::NodeId;
 
 use crate::automation::Outlook;
@@ -111,14 +111,13 @@ impl Keyspaces {
     /// version.
     pub(crate) fn first_catalog(&self, members: &[MemberInfo]) -> Catalog {
         let voters = members.iter().filter(|member| is_voter(member));
-        voters.fold(self.empty_catalog(), |catalog, voter| {
+        voters.fold(Keyspaces::empty_catalog(), |catalog, voter| {
             catalog.with_full_member(voter.id).with_zone(voter.id, None)
         })
     }
 
     /// A cluster that had a catalog before it had automation gets that only when an operator turns it on.
-    pub(crate) fn empty_catalog(&self) -> Catalog {
-        let mode = if self.0.default.version().has(Feature::SelfHealing) { Mode::On } else { Mode::Off };
-        self.in_current_form(Catalog::default().with_mode(mode))
+    pub(crate) fn empty_catalog() -> Catalog {
+        Catalog::default().with_mode(Mode::On).with_rows()
     }
 }

@@ -18,10 +18,8 @@ impl Keyspaces {
 
     /// Replaces the record `name` of `generation`. Returns `false` if another change came first.
     ///
-    /// The caller must have checked that the cluster has a feature of version 4.
-    ///
     /// # Errors
-    /// Group 0 has no leader. The change may still take effect.
+    /// The cluster runs PBFT, or group 0 has no leader. The change may still take effect.
     pub fn set_record<'a>(
         &'a self,
         name: &'a str,
@@ -29,6 +27,7 @@ impl Keyspaces {
         bytes: Bytes,
     ) -> BoxFuture<'a, Result<bool, KeyspaceError>> {
         Box::pin(async move {
+            self.check_raised()?;
             let record = ClusterRecord { generation: generation + 1, bytes };
             let command = Command::Cluster(ClusterChange::SetRecord { name: name.to_owned(), record });
             let applied = self

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::{BoxFuture, join_all};
 use keyspace_catalog::{CatalogError, GroupId};
-use node::{Feature, KeySample};
+use node::KeySample;
 use rpc::{CallError, Cause, Codec, Declined, Method};
 use types::NodeId;
 
@@ -80,7 +80,7 @@ impl Keyspaces {
         while self.rpc().is_connected(member) {
             match self.rpc().call(member, &GONE, &request, self.timeout()).await {
                 Ok(is_gone) => return is_gone,
-                // It has no handler, so it cannot be waited for: it runs an older release, or serves no replicas now.
+                // It has no handler, so it cannot be waited for: it serves no replicas now.
                 Err(CallError::NotSent(Cause::Declined)) => break,
                 Err(_) if Instant::now() < deadline => tokio::time::sleep(RETRY_INTERVAL).await,
                 Err(error) => {
@@ -127,13 +127,11 @@ impl Keyspaces {
                     "{member} has no replica of shard {shard} of keyspace {name:?}"
                 )));
             }
-            if self.has(Feature::SelfHealing) {
-                let until = from_now(OPERATOR_PIN);
-                self.update_catalog(|catalog, members| {
-                    catalog.with_leader(location.group, member, until, members).map_err(CatalogError::from)
-                })
-                .await?;
-            }
+            let until = from_now(OPERATOR_PIN);
+            self.update_catalog(|catalog, members| {
+                catalog.with_leader(location.group, member, until, members).map_err(CatalogError::from)
+            })
+            .await?;
             let (deadline, mut before, mut refusal) =
                 (Instant::now() + self.timeout(), location.leader, "it has no leader".to_owned());
             while Instant::now() < deadline {

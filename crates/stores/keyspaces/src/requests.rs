@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use keyspace_catalog::{Action, Catalog, GroupId, Member, MoveRequest, Topology};
-use node::Feature;
 use types::{WallTime, Wire};
 
 use crate::automation::{Outlook, from_now};
@@ -29,7 +28,7 @@ impl Keyspaces {
     /// Begins or cancels the move of one replica of a shard, and returns that move. It goes on in the background.
     ///
     /// # Errors
-    /// There is no such shard, the request is refused, the upgrade is not finalized, or group 0 is not available.
+    /// There is no such shard, the request is refused, the cluster runs PBFT, or group 0 is not available.
     pub fn request_move<'a>(
         &'a self,
         name: &'a str,
@@ -37,7 +36,7 @@ impl Keyspaces {
         request: MoveRequest,
     ) -> BoxFuture<'a, Result<Action, KeyspaceError>> {
         Box::pin(async move {
-            self.require_feature(Feature::ReplicaRepair).await?;
+            self.check_not_byzantine()?;
             let topology = self.topology().await?;
             let group = group_of(&topology.catalog, name, shard)?;
             let dependable =

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use keyspace_catalog::GroupId;
 use member_starts::{Announcement, Claim};
-use node::Feature;
 use types::{NodeId, Wire};
 
 use crate::cluster::{Keyspaces, unavailable};
@@ -38,7 +37,8 @@ pub(crate) async fn run(keyspaces: Keyspaces) {
     let mut settled = None;
     let mut fillers = BTreeMap::new();
     loop {
-        if default.version().has(Feature::MemberStarts)
+        // A PBFT cluster has no cluster records.
+        if default.trusts_peers()
             && let Err(error) = exchange_with_log(&keyspaces, &mut settled).await
         {
             tracing::debug!("this member's start is not recorded yet: {error}");

@@ -8,7 +8,7 @@ use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
 use keyspace_catalog::{Catalog, GroupId, Member};
-use node::{Feature, Notice, Outage};
+use node::{Notice, Outage};
 use types::sync::lock;
 use types::{NodeId, Wire};
 
@@ -126,8 +126,7 @@ impl Keyspaces {
     /// told to fall silent when idle.
     pub(crate) fn takes_part(&self) -> bool {
         let is_wanted_without_catalog = || {
-            self.has(Feature::ReplicaRepair)
-                && self.0.settings.zone.is_none()
+            self.0.settings.zone.is_none()
                 && self.0.config.quiesce_after.is_none()
                 && self.0.default.trusts_peers()
                 && self.0.default.members().len() > 1

@@ -1,4 +1,4 @@
-//! Reads and replaces the catalog in group 0, which stores it as one value or, with `Feature::CatalogRows`, in rows.
+//! Reads and replaces the catalog in group 0, which stores it in rows. The one value of older data is converted by the first change.
 //!
 //! **Invariant:** one log entry holds the head and all rows that a change touches, and takes effect only on the generation that it was made
 //! from. So the first change after the upgrade converts the catalog in one step, and no reader sees a mixture.
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use etcd_machine::{Caller, CatalogRow, ClusterChange, Command, Response, StoredCatalog};
 use keyspace_catalog::{Catalog, Rows};
-use node::{Feature, ProposeError, Version};
+use node::{ProposeError, Version};
 use types::sync::lock;
 use types::{Wire, WireError};
 
@@ -90,11 +90,6 @@ impl Keyspaces {
         self.decoded().map(|decoded| (decoded.stored.head.generation, decoded.catalog.clone()))
     }
 
-    /// `catalog` in the form that the cluster's version calls for, and so with that version's limit on groups.
-    pub(crate) fn in_current_form(&self, catalog: Catalog) -> Catalog {
-        if self.0.default.version().has(Feature::CatalogRows) { catalog.with_rows() } else { catalog }
-    }
-
     /// Replaces the catalog of `generation`. Returns `false` if another change came first.
     pub(crate) async fn replace_catalog(
         &self,
@@ -106,11 +101,12 @@ impl Keyspaces {
     }
 
     pub(crate) async fn store_catalog(&self, generation: u64, next: &Catalog) -> Result<bool, KeyspaceError> {
+        self.check_raised()?;
         let current = self.decoded()?;
         if current.stored.head.generation != generation {
             return Ok(false);
         }
-        let command = Command::Cluster(current.stored.change_to(&self.in_current_form(next.clone())));
+        let command = Command::Cluster(current.stored.change_to(&next.clone().with_rows()));
         match self.0.default.propose(command.by(Caller::Server), self.timeout()).await {
             Ok(applied) => Ok(applied.result.map_err(unavailable)? == Response::Cluster { is_changed: true }),
             Err(error @ (ProposeError::NoLeader | ProposeError::Busy)) => Err(unavailable(error)),

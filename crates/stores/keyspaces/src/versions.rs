@@ -30,11 +30,7 @@ impl Keyspaces {
         if self.is_catalog_stored()? {
             return Ok(());
         }
-        // The form of the catalog depends on the version.
-        if self.0.default.version() < Version::OLDEST_SERVED {
-            return Err(unavailable("the cluster is starting, and has not raised its version yet"));
-        }
-        self.replace_catalog(0, &self.empty_catalog()).await.map(drop) // or another member has just done it
+        self.replace_catalog(0, &Keyspaces::empty_catalog()).await.map(drop) // or another member has just done it
     }
 
     pub(crate) fn is_catalog_stored(&self) -> Result<bool, KeyspaceError> {
@@ -45,6 +41,15 @@ impl Keyspaces {
         match self.0.default.protocol().name().map(|protocol| protocol.capabilities().fault) {
             Some(FaultModel::Crash) => Ok(()),
             _ => Err(KeyspaceError::Byzantine),
+        }
+    }
+
+    /// Group 0 takes rows of the catalog and cluster records only once it is raised, which it never is under PBFT.
+    pub(crate) fn check_raised(&self) -> Result<(), KeyspaceError> {
+        self.check_not_byzantine()?;
+        match self.0.default.version() >= Version::OLDEST_SERVED {
+            true => Ok(()),
+            false => Err(unavailable("the cluster is starting, and has not raised its version yet")),
         }
     }
 

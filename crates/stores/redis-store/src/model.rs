@@ -8,8 +8,7 @@ use keyspaces::export::Exporter;
 use keyspaces::fork::OnFork;
 use keyspaces::history::History;
 use keyspaces::{
-    Keyspace, Model, QUOTA_OPTION, ReplicaHandle, Setting, Spec, Started, Usage, Values, Version,
-    is_memory_only,
+    Keyspace, Model, QUOTA_OPTION, ReplicaHandle, Setting, Spec, Started, Usage, Values, is_memory_only,
 };
 use node::{Config, Durability, Keyring, LeaseReads, Node, OfflineMember, RepairError, StartError};
 
@@ -191,7 +190,7 @@ impl Model for RedisModel {
     }
 
     /// Without the option, `maxmemory` holds for each shard, as it did in the keyspaces of earlier versions.
-    fn default_options(&self, spec: &Spec, _: Version) -> &'static [(&'static str, &'static str)] {
+    fn default_options(&self, spec: &Spec) -> &'static [(&'static str, &'static str)] {
         if spec.shards > 1 { &[(Self::MAXMEMORY_SCOPE_OPTION, "keyspace")] } else { &[] }
     }
 

@@ -15,7 +15,7 @@ pub fn rights_from(granted: &KeyspaceRights) -> Rights {
         // Running or killing a script needs no key, but stops the keyspace's own users.
         denied.push("scripting".to_owned());
     }
-    rights.commands = granted.has_scopes.then_some(CommandRights { denied, monitors: granted.monitors });
+    rights.commands = Some(CommandRights { denied, monitors: granted.monitors });
     for permission in &granted.permissions {
         let (start, end) = match KeyRange::new(&permission.key, &permission.range_end) {
             KeyRange::Point(key) => (key.clone(), Some([&key[..], b"\0"].concat().into())),

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use etcd_machine::{BranchCommand, BranchId, BranchState, Caller, Command, KvError, Prepare, Response};
 use futures_util::future::BoxFuture;
-use node::Feature;
 
 use crate::error::{ApiError, StoreError};
 use crate::host::{DEFAULT, Host};
@@ -66,11 +65,8 @@ impl Branches {
         propose(&self.store.by(caller), BranchCommand::Prepare(prepare)).await
     }
 
-    /// Votes and commits in one entry. It fails with [`KvError::Undecodable`], without effect, if the keyspace's version is too old.
+    /// Votes and commits in one entry.
     pub async fn commit(&self, prepare: Prepare, caller: &Caller) -> Result<BranchState, StoreError> {
-        if !self.store.handle().version().has(Feature::ShortCommits) {
-            return Err(KvError::Undecodable.into());
-        }
         self.store.handle().admit_branch(&prepare).await?;
         propose(&self.store.by(caller), BranchCommand::Commit(prepare)).await
     }

@@ -11,7 +11,6 @@ pub use api_types::history::{History, HistoryId, Position, Relation};
 use etcd_machine::{ClusterChange, ClusterRecord, Command, KeyValue, Response, Revision, TxnRequest};
 use futures_util::future::BoxFuture;
 use http::StatusCode;
-use node::Feature;
 use sim_hooks::reached;
 
 use crate::error::{ApiError, StoreError};
@@ -79,7 +78,7 @@ impl Host {
 
     /// Records that this cluster runs on a copy of another's disks. All open work is in doubt then, and the services begin anew.
     ///
-    /// Counters do not rise: a copy's fences must not shut out the original's holders. Nothing is recorded before cluster version 6, or if
+    /// Counters do not rise: a copy's fences must not shut out the original's holders. Nothing is recorded if
     /// `system` has left the history `seen`, in which the caller has found the twin.
     pub fn record_twin(&self, seen: HistoryId) -> BoxFuture<'_, Result<(), ApiError>> {
         // In a task of its own, since the first write ends a caller that is a service's work.
@@ -99,9 +98,6 @@ impl Host {
     }
 
     async fn fork_from_twin(&self, seen: HistoryId) -> Result<(), ApiError> {
-        if !self.has(Feature::HistoryIdentity) {
-            return Ok(());
-        }
         let parent = Fork::history_after(self.last_fork()?);
         // Services call an id unknown for one retention from this time.
         let now_ms = node::cluster_time::latest_ms().cast_signed();

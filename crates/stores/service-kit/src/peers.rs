@@ -46,7 +46,7 @@ impl Host {
     }
 
     /// Returns when no member that reaches a quorum acts on older users and roles than this one has. A member that does not answer
-    /// stops trusting its copy by itself, when its lease ends. Needs `Feature::ScopedPermissions`.
+    /// stops trusting its copy by itself, when its lease ends.
     pub fn announce_users(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let lease_end = tokio::time::sleep(USERS_LEASE);
@@ -172,9 +172,7 @@ impl Host {
     ) where
         F: Future<Output = Result<R, Declined>> + Send + 'static,
     {
-        let rpc = self.rpc().in_group(store.handle());
-        let _registration = rpc.serve(method, handler);
-        rpc.serve_legacy().await;
+        let _registration = self.rpc().in_group(store.handle()).serve(method, handler);
         std::future::pending().await
     }
 }

@@ -10,7 +10,7 @@ use etcd_machine::{
 };
 use etcd_store::{Handle, Holder, LeaseTimes, Renewal};
 use futures_util::future::BoxFuture;
-use node::{Feature, Withdrawal};
+use node::Withdrawal;
 use sim_hooks::planted;
 
 use crate::accounts::UsersCheck;
@@ -208,17 +208,14 @@ impl Store {
         }
     }
 
-    /// As [`txn`](Store::txn). Before cluster version 6, each lease takes an entry of its own, and none keeps its end.
+    /// As [`txn`](Store::txn). Under PBFT each lease takes an entry of its own, and none keeps its end.
     pub(crate) fn leased_txn(
         &self,
         request: LeasedTxn,
     ) -> BoxFuture<'_, Result<(Revision, TxnResponse), StoreError>> {
         Box::pin(async move {
             // The shares of `system` admit only plain transactions.
-            if request.leases.is_empty()
-                || self.shares.is_some()
-                || !self.handle.version().has(Feature::LeasedTransactions)
-            {
+            if request.leases.is_empty() || self.shares.is_some() || !self.handle.trusts_peers() {
                 for lease in &request.leases {
                     self.propose(Command::LeaseGrant { id: lease.id, ttl_seconds: lease.ttl_seconds })
                         .await?;
@@ -320,7 +317,7 @@ impl Store {
     }
 
     async fn confirms_holder(&self, holder: &Holder) -> bool {
-        self.handle.version().has(Feature::OutboxCursors)
+        self.handle.trusts_peers()
             && self.handle.confirm_holder(holder, self.limits.timeout).await == Ok(true)
     }
 

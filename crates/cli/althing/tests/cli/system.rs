@@ -53,19 +53,6 @@ fn a_cluster_that_is_used_as_etcd_stays_as_it_is() {
     assert!(!has_system(&server, &["--user", "root:secret"]));
 }
 
-#[test]
-fn an_operator_can_still_create_it_once() {
-    let server = Server::start();
-    server.client(&["tx", "run", "--put", "k=v"]);
-    assert!(
-        server
-            .client(&["keyspace", "create", "system", "--quota", "2MiB"])
-            .contains("created keyspace system")
-    );
-    assert!(server.client(&["keyspace", "show", "system", "--json"]).contains("2097152"));
-    assert!(server.client_failure(&["keyspace", "create", "system"]).contains("already exists"));
-}
-
 fn has_system(server: &Server, login: &[&str]) -> bool {
     let listed = client(server, &[&["keyspace", "list"], login].concat());
     assert!(listed.status.success(), "{}", text(&listed.stderr));

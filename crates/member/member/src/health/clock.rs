@@ -8,7 +8,6 @@
 
 use std::time::Duration;
 
-use node::Feature;
 use node::cluster_time::{self, Agreement, Offset, TOLERANCE_MS};
 use serving::health::Condition;
 use sim_hooks::{planted, reached};
@@ -187,16 +186,15 @@ fn set_back_groups(context: &Context) -> Vec<Condition> {
         planted!(ClockFreezesExpiry => continue);
         let cause =
             format!("a wrong clock has moved the time of {} {} s ahead", name_of(&group), ahead_ms / 1000);
-        if group.node.version().has(Feature::TimeReset) {
+        if group.node.trusts_peers() {
             context.host.spawn(async move {
                 // The next round tries again.
-                if group.node.reset_time(RESET_TIMEOUT).await == Ok(true) {
+                if group.node.reset_time(RESET_TIMEOUT).await.is_ok() {
                     tracing::warn!("{cause}; it is now set back");
                 }
             });
         } else {
-            let advice =
-                "althing upgrade finalize lets it go back; until then, expiry by the time of day is frozen";
+            let advice = "under PBFT it cannot go back, so expiry by the time of day is frozen until the clocks reach it";
             conditions.push(Condition::critical("time_ahead", cause, advice).in_keyspace(&group.keyspace));
         }
     }

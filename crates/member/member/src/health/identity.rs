@@ -13,7 +13,7 @@ use types::sync::lock;
 
 use crate::Context;
 
-/// A member that cannot serve asks whether its disk is of another cluster. Release 0.6.0 declines it.
+/// A member that cannot serve asks whether its disk is of another cluster.
 const IS_FOREIGN: Method<KnownDisks, bool> = Method::new("health.is-foreign", Codec::WIRE, Codec::WIRE);
 
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -13,7 +13,6 @@ use types::{NodeId, Slot, WallTime};
 use super::clock::ClockWatch;
 use crate::Context;
 
-/// An earlier release declines it.
 const PROGRESS: Method<(), Answer> = Method::new("health.progress", Codec::EMPTY, Codec::WIRE);
 
 const INTERVAL: Duration = Duration::from_secs(1);

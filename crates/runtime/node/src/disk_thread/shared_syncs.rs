@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use consensus::StoreOp;
 use sim_hooks::knob;
-use state_machine::Feature;
 use storage::{Disk, LogOp};
 use trace_spans::Tick;
 use types::{Slot, Wire};
@@ -50,11 +49,9 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
         !ops.is_empty() && ops.iter().all(|op| matches!(op, LogOp::Put(slot, _) if takes(&mut next, *slot)))
     }
 
-    /// Counts a write towards the member's contention. An older program would ignore the journal, so until the upgrade none counts.
+    /// Counts a write towards the member's contention.
     pub(super) fn note_write(&mut self) {
-        if let SyncMode::Shared(stream) = &mut self.mode
-            && self.shared.member_version.has(Feature::Journal)
-        {
+        if let SyncMode::Shared(stream) = &mut self.mode {
             stream.note_write();
         }
     }

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use types::NodeId;
 
 use crate::toy::{self, ToyBinding, ToyNode};
-use crate::{Cluster, Config, GroupConfig, Keyring, OfflineMember, Storage, Version};
+use crate::{Cluster, Config, GroupConfig, Keyring, OfflineMember, Storage};
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const GROUPS: u64 = 3;
@@ -22,7 +22,7 @@ const ITEM: &[u8] = b"a secret item";
 async fn writes_that_are_only_in_the_journal_survive_a_kill_with_every_protocol() {
     for &protocol in ProtocolName::ALL.iter().filter(|it| it.capabilities().fault == FaultModel::Crash) {
         let (killed, written) = killed_member(protocol, None).await;
-        for node in start(killed.path(), protocol, None, Version::SUPPORTED) {
+        for node in start(killed.path(), protocol, None) {
             assert_eq!(count(&node).await, written, "{protocol}");
         }
     }
@@ -38,7 +38,7 @@ async fn the_journal_is_encrypted_and_is_replayed_before_a_key_is_rotated() {
         OfflineMember::replay(&killed.path().join("groups/1"), ToyBinding::default(), keys("a").as_ref());
     assert_eq!(state.unwrap().lock().unwrap().len(), written);
     for letters in ["ba", "b"] {
-        for node in start(killed.path(), ProtocolName::Raft, keys(letters), Version::SUPPORTED) {
+        for node in start(killed.path(), ProtocolName::Raft, keys(letters)) {
             assert_eq!(count(&node).await, written);
         }
     }
@@ -56,33 +56,31 @@ async fn a_sole_replica_that_has_lost_the_journal_reports_damage_and_serves_afte
         member.go_on_alone().unwrap();
     }
     assert!(damaged > 0);
-    for node in start(killed.path(), ProtocolName::Raft, None, Version::SUPPORTED) {
+    for node in start(killed.path(), ProtocolName::Raft, None) {
         assert!(count(&node).await <= written);
     }
 }
 
 #[sim_test::test(multi_thread)]
-async fn there_is_no_journal_before_the_upgrade_or_for_a_lone_busy_group() {
-    for (version, busy) in [(Version(2), GROUPS as usize), (Version::SUPPORTED, 1)] {
-        let directory = tempfile::tempdir().unwrap();
-        let mut nodes = Vec::new();
-        // One at a time, because groups that start together are busy together.
-        for config in configs(directory.path(), ProtocolName::Raft, None, version) {
-            let node = toy::start(&config).unwrap();
-            assert_eq!(count(&node).await, 0);
-            nodes.push(node);
-        }
-        for _ in 0..100 {
-            write_to_all(&nodes[..busy]).await;
-        }
-        assert!(!directory.path().join("journal").exists(), "version {version}");
+async fn there_is_no_journal_for_a_lone_busy_group() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut nodes = Vec::new();
+    // One at a time, because groups that start together are busy together.
+    for config in configs(directory.path(), ProtocolName::Raft, None) {
+        let node = toy::start(&config).unwrap();
+        assert_eq!(count(&node).await, 0);
+        nodes.push(node);
     }
+    for _ in 0..100 {
+        write_to_all(&nodes[..1]).await;
+    }
+    assert!(!directory.path().join("journal").exists());
 }
 
 /// The files of a member whose newest writes are only in its journal, and the number of items in each group.
 async fn killed_member(protocol: ProtocolName, keys: Option<Keyring>) -> (TempDir, usize) {
     let (directory, killed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let nodes = start(directory.path(), protocol, keys, Version::SUPPORTED);
+    let nodes = start(directory.path(), protocol, keys);
     let (journal, mut written) = (Journal::of(directory.path()), 0);
     while journal.metrics().writes.get() < 10 * GROUPS {
         assert!(written < 5000, "{protocol} does not use the journal");
@@ -102,15 +100,14 @@ async fn killed_member(protocol: ProtocolName, keys: Option<Keyring>) -> (TempDi
     (killed, written)
 }
 
-fn start(data_dir: &Path, protocol: ProtocolName, keys: Option<Keyring>, version: Version) -> Vec<ToyNode> {
-    configs(data_dir, protocol, keys, version).iter().map(|config| toy::start(config).unwrap()).collect()
+fn start(data_dir: &Path, protocol: ProtocolName, keys: Option<Keyring>) -> Vec<ToyNode> {
+    configs(data_dir, protocol, keys).iter().map(|config| toy::start(config).unwrap()).collect()
 }
 
 /// Groups of one replica each.
-fn configs(data_dir: &Path, protocol: ProtocolName, keys: Option<Keyring>, version: Version) -> Vec<Config> {
+fn configs(data_dir: &Path, protocol: ProtocolName, keys: Option<Keyring>) -> Vec<Config> {
     let member =
         Config::new("a", Cluster::parse("a=http://127.0.0.1:1", "test").unwrap(), Storage::Ephemeral);
-    member.port.version.raise(version).unwrap();
     let config = |cluster| Config {
         storage: Storage::Directory(data_dir.join(format!("groups/{cluster}"))),
         consensus: Some(protocol),

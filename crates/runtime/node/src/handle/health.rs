@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus::{FaultModel, Role};
 use futures_util::future::BoxFuture;
-use state_machine::{Feature, RESET_TIME};
+use state_machine::RESET_TIME;
 use types::sync::lock;
 use types::{NodeId, WallTime};
 
@@ -126,16 +126,13 @@ impl Handle {
         WallTime(self.shared.time_ms.load(Ordering::Relaxed))
     }
 
-    /// Sets the group's time to its leader's. Returns `false` if the active version cannot.
+    /// Sets the group's time to its leader's. Under PBFT it has no effect.
     ///
     /// # Errors
     /// [`ProposeError`]; it is safe to try again.
-    pub fn reset_time(&self, timeout: Duration) -> BoxFuture<'_, Result<bool, ProposeError>> {
+    pub fn reset_time(&self, timeout: Duration) -> BoxFuture<'_, Result<(), ProposeError>> {
         Box::pin(async move {
-            if !self.version().has(Feature::TimeReset) {
-                return Ok(false);
-            }
-            self.propose_encoded(Bytes::from_static(RESET_TIME), None, timeout).await.map(|_| true)
+            self.propose_encoded(Bytes::from_static(RESET_TIME), None, timeout).await.map(drop)
         })
     }
 

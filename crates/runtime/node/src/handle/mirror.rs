@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use state_machine::Version;
 use state_machine::mirror::{MirrorCommand, Mirroring};
-use state_machine::{Feature, Version};
 use tokio::sync::watch;
 use types::Slot;
 
@@ -99,7 +99,8 @@ impl Handle {
     ) -> BoxFuture<'a, Result<(), ProposeError>> {
         Box::pin(async move {
             self.raise_version(cluster_version, timeout).await?;
-            if self.version().has(Feature::Mirrors) {
+            // At an older version the group would take the command for one of its machine.
+            if self.version() >= Version::OLDEST_SERVED {
                 self.propose_encoded(command.to_command(), None, timeout).await?;
             }
             Ok(())

@@ -12,8 +12,7 @@ use crate::shared::{NOTICE, Notice};
 const QUEUED_MAX: usize = 65_536;
 
 impl Handle {
-    /// Sends a notice to a peer, once. It is lost if the connection breaks or the channel has no receiver. Members of the first release
-    /// ignore notices.
+    /// Sends a notice to a peer, once. It is lost if the connection breaks or the channel has no receiver.
     pub fn send_notice(&self, peer: NodeId, channel: u8, body: &[u8]) {
         self.send_notice_on(Lane::Control, peer, channel, body);
     }

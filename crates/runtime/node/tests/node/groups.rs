@@ -1,11 +1,11 @@
-//! Several groups on each member, which share its workers and, from cluster version 3, its connections.
+//! Several groups on each member, which share its workers and its connections.
 
 use std::time::{Duration, Instant};
 
-use crate::common::{TestCluster, WAIT_MAX, get, get_local, put_until_done, until};
+use crate::common::{TestCluster, WAIT_MAX, get_local, put_until_done, until};
 use consensus::{Member, Membership, Standing};
 use etcd_store::{Handle, MemberContext, Node, Storage};
-use node::{GroupConfig, Version};
+use node::GroupConfig;
 use types::Wire;
 
 const MEMBERS: usize = 3;
@@ -17,10 +17,9 @@ struct Groups {
 }
 
 impl Groups {
-    async fn started(count: usize, version: Version) -> Groups {
+    async fn started(count: usize) -> Groups {
         let cluster = TestCluster::started(MEMBERS).await;
         let mut groups = Groups { replicas: (0..count).map(|_| Default::default()).collect(), cluster };
-        groups.raise(version);
         for group in 0..count {
             (0..MEMBERS).for_each(|member| groups.start(group, member));
         }
@@ -28,13 +27,6 @@ impl Groups {
             assert_eq!(tokio::time::timeout(WAIT_MAX, replica.handle().wait_ready()).await, Ok(true));
         }
         groups
-    }
-
-    fn raise(&self, version: Version) {
-        self.cluster
-            .configs
-            .iter()
-            .for_each(|config| config.port.version.raise(version).expect("the version is stored"));
     }
 
     fn start(&mut self, group: usize, member: usize) {
@@ -90,7 +82,7 @@ impl Groups {
 
 #[sim_test::test(multi_thread)]
 async fn quiescent_groups_replace_a_dead_leader_quiesce_without_it_and_catch_it_up() {
-    let mut groups = Groups::started(4, Version::SUPPORTED).await;
+    let mut groups = Groups::started(4).await;
     groups.until_quiescent().await;
     let dead = groups.leader(0).unwrap();
     // Group 0 takes the connections with it, so the replicas cannot say goodbye.
@@ -113,7 +105,7 @@ async fn quiescent_groups_replace_a_dead_leader_quiesce_without_it_and_catch_it_
 
 #[sim_test::test(multi_thread)]
 async fn a_leader_that_stops_on_a_living_member_is_replaced_in_its_group_alone() {
-    let mut groups = Groups::started(2, Version::SUPPORTED).await;
+    let mut groups = Groups::started(2).await;
     groups.until_quiescent().await;
     let (stopped, epoch) = (groups.leader(0).unwrap(), groups.handle(1, 0).epoch());
     groups.replicas[0][stopped] = None;
@@ -121,32 +113,11 @@ async fn a_leader_that_stops_on_a_living_member_is_replaced_in_its_group_alone()
     assert_eq!(groups.handle(1, 0).epoch(), epoch);
 }
 
-#[sim_test::test(multi_thread)]
-async fn running_groups_move_to_the_shared_connections_when_the_version_is_raised() {
-    let groups = Groups::started(2, Version(2)).await;
-    let sharing = || {
-        groups
-            .replicas
-            .iter()
-            .flatten()
-            .flatten()
-            .filter(|node| node.handle().transport().is_sharing())
-            .count()
-    };
-    put_until_done(&groups.handle(0, 0), "k", "before").await;
-    assert_eq!(sharing(), 0);
-    groups.raise(Version::SUPPORTED);
-    until("all replicas share", || sharing() == 2 * MEMBERS).await;
-    groups.until_quiescent().await;
-    put_until_done(&groups.handle(0, 1), "k", "after").await;
-    assert_eq!(get(&groups.handle(0, 2), "k").await.as_deref(), Some("after"));
-}
-
 /// `SharedReaderNeverWaits`. The stuck replica is sent more than it may queue, and more than its credit.
 #[sim_test::test(multi_thread)]
 async fn a_replica_whose_apply_is_stuck_takes_in_a_bounded_amount_and_holds_up_no_other_group() {
     const VALUES: u64 = 56;
-    let groups = Groups::started(2, Version::SUPPORTED).await;
+    let groups = Groups::started(2).await;
     until("there is a leader", || groups.leader(0).is_some()).await;
     let leader = groups.leader(0).unwrap();
     let (member, value) = ((leader + 1) % MEMBERS, "x".repeat(1 << 20));

@@ -3,7 +3,6 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use state_machine::Feature;
 use types::NodeId;
 use types::sync::lock;
 
@@ -14,22 +13,18 @@ use crate::port::PeerPort;
 use crate::roster::Roster;
 use crate::shared::{HostOf, LinkChange, Route, SharedLinks};
 use crate::signal::{Channel, Signal};
-use crate::version::MemberVersion;
 
 pub(super) struct Sharing {
     links: Arc<SharedLinks>,
-    version: Arc<MemberVersion>,
     host_of: HostOf,
     inflight_bytes_max: u64,
-    /// Changes under the roster's lock, and only to `true`.
-    is_on: AtomicBool,
     owes_credit: AtomicBool,
     /// What was last reported. The lock keeps reports in order.
     absent: Mutex<Vec<NodeId>>,
 }
 
 impl Peers {
-    /// As [`new`](Peers::new), for a group that uses the shared connections of `port` once the cluster's version has them.
+    /// As [`new`](Peers::new), for a group that uses the shared connections of `port`.
     /// No more than about `inflight_bytes_max` is sent to a peer that grants no credit.
     pub fn sharing(
         config: PeersConfig,
@@ -41,19 +36,17 @@ impl Peers {
     ) -> Peers {
         let sharing = Sharing {
             links: port.shared.clone(),
-            version: port.version.clone(),
             host_of,
             inflight_bytes_max,
-            is_on: port.version.has(Feature::SharedConnections).into(),
             owes_credit: false.into(),
             absent: Mutex::default(),
         };
         Peers::start(config, roster, events, Some(sharing))
     }
 
-    /// Whether the shared connections are in use. [`LinkEvents::absent`] is reported from then on.
+    /// Whether it uses the shared connections. Only then is [`LinkEvents::absent`] reported.
     pub fn is_sharing(&self) -> bool {
-        self.sharing.as_ref().is_some_and(|sharing| sharing.is_on.load(Ordering::Relaxed))
+        self.sharing.is_some()
     }
 
     /// Lets the peers send more bulk frames. Call it after each batch, unless the replica has too much work queued.
@@ -63,22 +56,6 @@ impl Peers {
             && owes_credit.swap(false, Ordering::SeqCst)
         {
             self.current().iter().filter_map(PeerLinks::route).for_each(Route::grant_credit);
-        }
-    }
-
-    pub(crate) fn may_share(&self) -> bool {
-        self.sharing.is_some()
-    }
-
-    /// Gives up the group's own connections if the version allows it, and asks the peers whether they run.
-    pub(crate) fn share_connections(&self) {
-        if let Some(sharing) =
-            self.sharing.as_ref().filter(|sharing| sharing.version.has(Feature::SharedConnections))
-        {
-            let roster = self.roster();
-            sharing.is_on.store(true, Ordering::Relaxed);
-            self.follow(&roster);
-            self.open_routes();
         }
     }
 
@@ -119,10 +96,9 @@ impl Peers {
         }
     }
 
-    /// `None` while the group needs connections of its own.
+    /// `None` if the group has connections of its own.
     pub(super) fn new_route(&self, peer: NodeId, counters: &Arc<PeerMetrics>) -> Option<Arc<Route>> {
-        let Sharing { links, host_of, inflight_bytes_max, .. } =
-            self.sharing.as_ref().filter(|_| self.is_sharing())?;
+        let Sharing { links, host_of, inflight_bytes_max, .. } = self.sharing.as_ref()?;
         let channel = Channel { cluster: self.config.me.cluster, from: self.id(), to: peer };
         Some(Arc::new(Route::new(
             channel,
@@ -134,7 +110,7 @@ impl Peers {
     }
 
     /// Asks the peers that are not known to run, and reports them as absent meanwhile.
-    pub(super) fn open_routes(&self) {
+    pub(crate) fn open_routes(&self) {
         self.current()
             .iter()
             .filter_map(PeerLinks::route)

@@ -14,7 +14,6 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use consensus::Lane;
-use state_machine::Feature;
 use types::NodeId;
 use types::sync::IgnorePoison;
 
@@ -42,8 +41,6 @@ struct Liveness {
     pending: VecDeque<(u64, NodeId, LinkChange)>,
     tick_at: Instant,
     burst_at: Instant,
-    /// How many ticks have passed with the connections in use.
-    ticks: u64,
 }
 
 struct Watched {
@@ -61,7 +58,6 @@ pub(super) fn start(shared: Arc<SharedLinks>) -> io::Result<()> {
         pending: VecDeque::new(),
         tick_at: now,
         burst_at: now,
-        ticks: 0,
     };
     std::thread::Builder::new().name("peer-liveness".into()).spawn(move || liveness.run()).map(drop)
 }
@@ -74,9 +70,7 @@ impl Liveness {
             if is_tick {
                 self.tick_at = now + tick;
             }
-            let members = members.filter(|members| {
-                members.version().has(Feature::SharedConnections) && members.events().is_some()
-            });
+            let members = members.filter(|members| members.events().is_some());
             self.follow(members.as_deref());
             if is_tick && members.is_some() {
                 self.tick();
@@ -162,12 +156,6 @@ impl Liveness {
             self.shared.repeat_signals(*member); // a refusal may have been lost
             let is_heard = watched.link.is_heard.swap(false, Ordering::Relaxed);
             watched.silent_ticks = if is_heard { 0 } else { watched.silent_ticks.saturating_add(1) };
-        }
-        // Replicas that started before the version was raised have connections of their own. They give those up once these are made.
-        self.ticks += 1;
-        if self.ticks == 2 {
-            let replicas = Vec::from_iter(self.shared.state().replicas.values().cloned());
-            replicas.iter().for_each(|replica| replica.peers().share_connections());
         }
     }
 

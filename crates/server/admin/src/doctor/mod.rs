@@ -21,7 +21,6 @@ mod eventual;
 mod facts;
 mod healing;
 mod keyspaces;
-mod legacy;
 mod machine;
 mod members;
 mod peer_tests;

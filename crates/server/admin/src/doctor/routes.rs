@@ -15,7 +15,7 @@ use serving::http::Body;
 use serving::routes::{Access, Outcome, handler};
 
 use super::facts::{Facts, Finding, Member, State};
-use super::{Problem, legacy, machine, members};
+use super::{Problem, machine, members};
 use crate::keyspace::describe_placement;
 use crate::openapi;
 use api_types::health::Condition;
@@ -31,7 +31,7 @@ const DESCRIBE: rpc::Method<(), Description> = rpc::Method::new(
 );
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub const UNREADABLE: Declined = Declined::new("it cannot read its own state");
+const UNREADABLE: Declined = Declined::new("it cannot read its own state");
 
 /// The doctor in a member. Any user may ask it, as any may run the command.
 pub struct DoctorRoutes {
@@ -52,8 +52,6 @@ pub struct DoctorRoutes {
 impl DoctorRoutes {
     /// Starts answering the other members.
     pub fn start(self) -> Arc<DoctorRoutes> {
-        let inspector = self.inspector.clone();
-        self.host.serve_peers(&legacy::DESCRIBE, move |()| legacy::describe(inspector.clone()));
         let doctor = Arc::new(self);
         let serving = doctor.clone();
         doctor.host.serve_peers(&DESCRIBE, move |()| {
@@ -134,9 +132,7 @@ impl DoctorRoutes {
                 }
                 Err(Cause::Disconnected) => Err(CallError::unreachable("there is no connection to it")),
                 Err(Cause::DeclinedBecause(reason)) => Err(CallError::unreachable(reason.to_string())),
-                Err(_) => {
-                    Err(CallError::unreachable("it is paused, overloaded, cut off, or an older version"))
-                }
+                Err(_) => Err(CallError::unreachable("it is paused, overloaded or cut off")),
             };
             let (is_learner, has_started) = (member.is_learner(), member.is_started());
             let name = if has_started { member.name } else { format!("{id:x}") };
@@ -149,14 +145,7 @@ impl DoctorRoutes {
         if member.0 == self.host.member_id() {
             return self.describe().await.map_err(Cause::DeclinedBecause);
         }
-        let rpc = self.host.rpc();
-        match rpc.call(member, &DESCRIBE, &(), PEER_TIMEOUT).await.map_err(rpc::CallError::cause) {
-            Err(Cause::Declined) => {
-                let answer = rpc.call(member, &legacy::DESCRIBE, &(), PEER_TIMEOUT).await;
-                legacy::decode(answer.map_err(rpc::CallError::cause)?).ok_or(Cause::Declined)
-            }
-            answer => answer,
-        }
+        self.host.rpc().call(member, &DESCRIBE, &(), PEER_TIMEOUT).await.map_err(rpc::CallError::cause)
     }
 
     async fn describe(&self) -> Result<Description, Declined> {

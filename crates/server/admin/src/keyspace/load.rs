@@ -7,7 +7,7 @@ use api_types::keyspace::PATH;
 use api_types::load::{HotKeys, HotSpot, LeaderMoved, LeaderRequest};
 use etcd_machine::{KeyRange, Need, Permission, PermissionKind};
 use http::{Request, StatusCode};
-use keyspaces::{DEFAULT, ETCD, Feature, KeyspaceError, Keyspaces, SYSTEM, ShardSamples};
+use keyspaces::{DEFAULT, ETCD, KeyspaceError, Keyspaces, SYSTEM, ShardSamples};
 use report::output::readable;
 use service_kit::{ApiError, Host, Identity, Route, json};
 use serving::http::Body;
@@ -96,11 +96,6 @@ impl LoadRoutes {
         }
         let (to, located) =
             (parse_id(&member)?, self.keyspaces.locate_current(&name).await.map_err(refusal)?);
-        // The leader may run an earlier release, which hands over only for etcd's API.
-        if located.keyspace.model == ETCD && !self.keyspaces.has(Feature::SelfHealing) {
-            let message = "until `althing upgrade finalize`, this leader is moved by etcd's MoveLeader";
-            return Err(ApiError::new(StatusCode::PRECONDITION_FAILED, "not_upgraded", message));
-        }
         let shards = located.shards.len();
         let ambiguous = || {
             ApiError::invalid(format_args!("keyspace {name:?} has {shards} shards; name one with --shard"))

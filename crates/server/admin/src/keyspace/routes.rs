@@ -87,7 +87,7 @@ impl KeyspaceRoutes {
 
     async fn create(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
         let spec = self.spec(json::read(request.into_body()).await?)?;
-        let created = self.keyspaces.create_or_adopt(&spec).await.map_err(refusal)?;
+        let created = self.keyspaces.create(&spec).await.map_err(refusal)?;
         caller.audit(format_args!("created the keyspace {}", spec.name));
         Ok(json::response(StatusCode::CREATED, &self.describe(&self.keyspaces.catalog(), &created.keyspace)))
     }
@@ -123,10 +123,8 @@ impl KeyspaceRoutes {
         if self.keyspaces.is_read_only() {
             return Err(ApiError::conflict("this cluster takes no writes, so nothing was restored into it"));
         }
-        if restored.is_drill && !self.host.has(keyspaces::Feature::HistoryIdentity) {
-            return Err(ApiError::conflict(
-                "a drill is recorded from cluster version 6; run `althing upgrade finalize`",
-            ));
+        if restored.is_drill && !self.host.trusts_peers() {
+            return Err(ApiError::conflict("a drill cannot be recorded under PBFT"));
         }
         // A cluster's id comes from its first members' addresses and its token. One that has production's id has taken its place.
         let is_in_place = source == Some(format!("{:x}", self.host.cluster_id()));

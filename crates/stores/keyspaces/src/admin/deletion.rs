@@ -3,7 +3,6 @@
 use etcd_machine::Revision;
 use futures_util::future::{BoxFuture, join_all};
 use keyspace_catalog::{SYSTEM, Spec};
-use node::Feature;
 use rpc::{Codec, Method};
 use types::Wire;
 
@@ -76,11 +75,9 @@ impl Keyspaces {
     }
 
     async fn write_fence_floor(&self, name: &str) -> Result<(), KeyspaceError> {
-        if self.0.default.version().has(Feature::LeasedTransactions) {
-            let record = floor_record(name);
-            // If this loses, a concurrent caller has written it.
-            self.set_record(&record, self.record(&record)?.generation, current_floor().to_bytes()).await?;
-        }
+        let record = floor_record(name);
+        // If this loses, a concurrent caller has written it.
+        self.set_record(&record, self.record(&record)?.generation, current_floor().to_bytes()).await?;
         Ok(())
     }
 

@@ -2,7 +2,6 @@
 
 use consensus::{Change, ChangeRefusal, Refusal};
 use futures_util::future::join_all;
-use keyspaces::Feature;
 use node::{AdminError, MemberContext};
 use types::{NodeId, Wire};
 
@@ -29,7 +28,6 @@ async fn an_addition_that_is_sent_to_every_member_at_once_adds_one() {
 #[sim_test::test(multi_thread)]
 async fn a_standby_becomes_a_full_member_although_the_member_that_adds_it_crashes_halfway() {
     let (mut members, standby) = (Members::start(1).await, NodeId(100));
-    until(async || members.at(0).has(Feature::SelfHealing)).await;
     members.at(0).announce_standby(standby).await.unwrap();
     // With the runner gone, nothing can take the second step before the crash.
     let (runner, node) = members.running[0].take().unwrap();
@@ -39,6 +37,14 @@ async fn a_standby_becomes_a_full_member_although_the_member_that_adds_it_crashe
 
     members.spawn(0);
     until(async || members.at(0).catalog().is_full_member(standby)).await;
+}
+
+/// A new member dials the stored URLs.
+#[sim_test::test(multi_thread)]
+async fn a_sole_member_that_moves_stores_its_new_url() {
+    let mut members = Members::start(1).await;
+    let url = members.move_sole_member().await;
+    until(async || members.at(0).default_store().members()[0].peer_urls == [url.as_str()]).await;
 }
 
 fn learner(node: NodeId) -> Change {

@@ -76,6 +76,15 @@ impl Members {
         config
     }
 
+    /// Restarts the only member with another peer URL, and returns that.
+    pub async fn move_sole_member(&mut self) -> String {
+        self.stop(0).await;
+        let url = format!("http://{}", sim_test::free_address());
+        self.cluster = Cluster::new(vec![("n0".to_owned(), vec![url.clone()])], "test").unwrap();
+        self.spawn(0);
+        url
+    }
+
     pub fn data_dir(&self, index: usize) -> PathBuf {
         self.directory.path().join(format!("n{index}"))
     }

@@ -236,7 +236,6 @@ fn plain_rights(grants: &[Grant]) -> KeyspaceRights {
             .collect(),
         acl_rules: Vec::new(),
         monitors: false,
-        has_scopes: true,
     }
 }
 

@@ -10,7 +10,6 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{Stream, StreamExt};
-use node::Feature;
 use rpc::{CallError, Codec, Method, Registration, Rpc};
 use sim_hooks::{planted, reached};
 use types::NodeId;
@@ -18,7 +17,6 @@ use types::NodeId;
 use super::Accounts;
 use super::freshness::Freshness;
 
-/// Served from `Feature::PeersConfirmUsers` on.
 const USERS_REVISION: Method<(), u64> = Method::new("users-revision", Codec::EMPTY, Codec::WIRE);
 
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -55,7 +53,7 @@ impl UsersCheck {
     /// Whether requests must [`ask`](UsersCheck::ask) first.
     #[inline]
     pub fn is_needed(&self) -> bool {
-        self.freshness.is_quorum_lost() && self.freshness.default.version().has(Feature::PeersConfirmUsers)
+        self.freshness.is_quorum_lost() && self.freshness.default.trusts_peers()
     }
 
     /// Asks the voters of `group`, if that [is needed](UsersCheck::is_needed).

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use etcd_machine::{Caller, KvError, MONITORING_ROLE, Permission, Policy, ReadError, Scope, Verb};
-use node::Feature;
 
 use super::Accounts;
 use crate::error::ApiError;
@@ -30,13 +29,11 @@ pub struct KeyspaceRights {
     pub acl_rules: Vec<bytes::Bytes>,
     /// Whether the caller has the built-in role for monitoring.
     pub monitors: bool,
-    /// Whether the cluster has `Feature::ScopedPermissions`, so that a log entry may carry more than `permissions`.
-    pub has_scopes: bool,
 }
 
 impl KeyspaceRights {
     /// What `policy` allows in `keyspace`.
-    pub fn of(policy: &Policy, keyspace: &str, has_scopes: bool) -> KeyspaceRights {
+    pub fn of(policy: &Policy, keyspace: &str) -> KeyspaceRights {
         let denied = policy
             .denials_in(keyspace)
             .map(|rule| String::from_utf8_lossy(&rule.permission.key).into_owned());
@@ -45,7 +42,6 @@ impl KeyspaceRights {
             denied_commands: denied.collect(),
             acl_rules: policy.acl_in(keyspace).map(|rule| rule.permission.key.clone()).collect(),
             monitors: policy.has_built_in(MONITORING_ROLE),
-            has_scopes,
         }
     }
 }
@@ -83,8 +79,7 @@ impl Accounts {
             Err(ReadError::Kv(KvError::Auth(_))) => return Ok(Granted::Nothing),
             Err(error) => return Err(error),
         };
-        let rights =
-            KeyspaceRights::of(&policy, keyspace, self.0.default.version().has(Feature::ScopedPermissions));
+        let rights = KeyspaceRights::of(&policy, keyspace);
         Ok(if *caller == Caller::Nobody && rights.permissions.is_empty() {
             Granted::Nothing
         } else {

@@ -113,7 +113,7 @@ fn decide(policy: &Policy, scope: &Scope, verb: Verb, args: &CheckArgs) -> Decis
     let (name, keys) = (&args.name, role::describe_range(&key, &range_end));
     if let Some(keyspace) = scope.keyspace().filter(|_| !is_allowed && args.range.is_single())
         && policy.acl_in(keyspace).next().is_some()
-        && redis_store::allows_key(&KeyspaceRights::of(policy, keyspace, true), verb, &key)
+        && redis_store::allows_key(&KeyspaceRights::of(policy, keyspace), verb, &key)
     {
         let reason = format!("one of these ACL rules lets {name} {verb} {keys} in {scope}");
         return Decision { is_allowed: true, reason, rules: policy.acl_in(keyspace).cloned().collect() };
@@ -137,7 +137,7 @@ fn decide_command(policy: &Policy, scope: &Scope, args: &CheckArgs) -> Result<De
         return Err(Failure::new("run takes one Redis command, in quotes")
             .next("althing --keyspace redis auth check USER run 'GET key'"));
     };
-    let granted = KeyspaceRights::of(policy, keyspace, true);
+    let granted = KeyspaceRights::of(policy, keyspace);
     if args.name == ANONYMOUS_ROLE && granted.permissions.is_empty() {
         return Ok(Decision::plain(false, "anonymous callers have no permission in this keyspace"));
     }

@@ -224,7 +224,7 @@ impl Users<'_> {
         self.describe(&name)?
             .ok_or_else(|| Error::new(format_args!("User '{}' not found", excerpt(args[0]))))?;
         let rights =
-            KeyspaceRights::of(&self.table().role_policy(&name).map_err(unavailable)?, self.keyspace(), true);
+            KeyspaceRights::of(&self.table().role_policy(&name).map_err(unavailable)?, self.keyspace());
         match refusal_of(&rights, &args[1..])? {
             Some(refusal) => out.text(refusal.trim_start_matches("NOPERM ")),
             None => out.ok(),
