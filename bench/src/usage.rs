@@ -18,6 +18,24 @@ pub fn cpu_time(pids: &[u32]) -> anyhow::Result<Duration> {
     pids.iter().map(|pid| Ok(of(*pid)?.cpu)).sum()
 }
 
+/// The CPU time of a server that forks for each connection: its own, its children's, and that of the children that have ended.
+pub fn cpu_time_with_children(pid: u32) -> anyhow::Result<Duration> {
+    let ticks_per_second = rustix::param::clock_ticks_per_second();
+    let mut ticks = 0;
+    for process in fs::read_dir("/proc")? {
+        // It is no process, or has ended.
+        let Ok(stat) = fs::read_to_string(process?.path().join("stat")) else { continue };
+        // The name in parentheses may have spaces. proc(5) counts the state, which follows it, as field 3.
+        let Some((head, tail)) = stat.rsplit_once(") ") else { continue };
+        let fields: Vec<&str> = tail.split(' ').collect();
+        let number = |field: usize| fields.get(field - 3).and_then(|text| text.parse::<u64>().ok());
+        if head.starts_with(&format!("{pid} ")) || number(4) == Some(pid.into()) {
+            ticks += (14..=17).map(number).sum::<Option<u64>>().context("a process has no times")?;
+        }
+    }
+    Ok(Duration::from_secs_f64(ticks as f64 / ticks_per_second as f64))
+}
+
 /// The CPU time of each thread of some processes, by its id. Unlike [`cpu_time`], it is not rounded to ticks of 10 ms.
 pub struct ThreadTimes(BTreeMap<OsString, Duration>);
 

@@ -18,7 +18,7 @@ use tokio::runtime::Runtime;
 use self::clients::{Client, Connections};
 use crate::machine;
 use crate::turns::{by_turns, median};
-use crate::usage::cpu_time;
+use crate::usage::{cpu_time, cpu_time_with_children};
 
 const ACCOUNTS: u64 = 10_000;
 const ROUNDS: u32 = 3;
@@ -28,6 +28,10 @@ pub const PROXIED: &str = "proxied";
 
 /// Each way, and the least share of the hand-driven throughput that it must reach.
 const FLOORS: [(&str, f64); 3] = [(BY_HAND, 1.0), (ENLISTED, 0.45), (PROXIED, 0.45)];
+/// The most CPU time that the databases may spend on an enlisted transfer, as a multiple of one that is driven by hand.
+const DATABASE_CPU_MAX: f64 = 1.8;
+/// The coordinator has swept a round's markers after this long, which counts as the round's work.
+const SWEEP_WAIT: Duration = Duration::from_secs(3);
 /// The storage engine's caches, which are bounded, have filled after this many transactions.
 const CACHES_FULL_AFTER: u64 = 35_000;
 /// The most that the median heap may grow between the first and the second half of the samples taken from then on.
@@ -80,6 +84,8 @@ struct Round {
     rate: f64,
     /// Of all members, for each transfer.
     cpu_ms: f64,
+    /// Of both databases, for each transfer.
+    database_cpu_ms: f64,
     /// For each transfer.
     log_writes: f64,
 }
@@ -99,6 +105,7 @@ pub fn run(flags: &Flags) -> anyhow::Result<()> {
     println!("{}\n{}\n", Identity::of(&althing.binary)?, machine::measure()?);
     let bench = Bench::start(&althing, &flags.setup)?;
     bench.warm_up(flags.round / 4)?;
+    std::thread::sleep(SWEEP_WAIT);
     let ways = FLOORS.map(|(how, _)| how);
     let rounds = by_turns(&ways, ROUNDS, |how| bench.measure(how, flags.round))?;
     let medians = |figure: fn(&Round) -> f64| {
@@ -106,19 +113,30 @@ pub fn run(flags: &Flags) -> anyhow::Result<()> {
     };
     let (rates, cpu_ms, log_writes) =
         (medians(|it| it.rate), medians(|it| it.cpu_ms), medians(|it| it.log_writes));
+    let database_cpu_ms = medians(|it| it.database_cpu_ms);
     println!(
-        "| {} clients | transactions/s | ratio | members' CPU for each, ms | log writes for each |",
+        "| {} clients | transactions/s | ratio | members' CPU for each, ms | log writes for each | databases' CPU for each, ms | ratio |",
         flags.setup.clients
     );
-    println!("|---|---|---|---|---|");
+    println!("|---|---|---|---|---|---|---|");
     for (index, how) in ways.iter().enumerate() {
         let (rate, cpu_ms, log_writes) = (rates[index], cpu_ms[index], log_writes[index]);
-        println!("| {how} | {rate:.0} | {:.2} | {cpu_ms:.2} | {log_writes:.2} |", rate / rates[0]);
+        let databases = database_cpu_ms[index];
+        println!(
+            "| {how} | {rate:.0} | {:.2} | {cpu_ms:.2} | {log_writes:.2} | {databases:.2} | {:.2} |",
+            rate / rates[0],
+            databases / database_cpu_ms[0]
+        );
     }
     if !flags.skip_memory {
         judge_memory(&bench, flags.round / 4 + flags.round * u64::from(ROUNDS))?;
     }
     bench.check_sums()?;
+    let ratio = database_cpu_ms[1] / database_cpu_ms[0];
+    ensure!(
+        ratio <= DATABASE_CPU_MAX,
+        "{ENLISTED}: the databases take {ratio:.2} times the CPU time, above {DATABASE_CPU_MAX}"
+    );
     for ((how, floor), rate) in FLOORS.into_iter().zip(&rates) {
         ensure!(rate / rates[0] >= floor, "{how}: the ratio {:.2} is below {floor}", rate / rates[0]);
     }
@@ -189,9 +207,24 @@ impl Bench {
             self.runtime.block_on(series)?.pop().context("the keyspace system has no metrics")
         };
         let (cpu_before, committed_before) = (cpu_time(&pids)?, committed()?);
+        let database_cpu_before = self.database_cpu_time()?;
         let rate = self.transfer(how, count)?;
         let cpu_ms = cpu_time(&pids)?.saturating_sub(cpu_before).as_secs_f64() * 1e3 / count as f64;
-        Ok(Round { rate, cpu_ms, log_writes: (committed()? - committed_before) / count as f64 })
+        let log_writes = (committed()? - committed_before) / count as f64;
+        std::thread::sleep(SWEEP_WAIT);
+        let database_cpu = self.database_cpu_time()?.saturating_sub(database_cpu_before);
+        Ok(Round {
+            rate,
+            cpu_ms,
+            database_cpu_ms: database_cpu.as_secs_f64() * 1e3 / count as f64,
+            log_writes,
+        })
+    }
+
+    fn database_cpu_time(&self) -> anyhow::Result<Duration> {
+        let time_of =
+            |database: &Database| cpu_time_with_children(database.pid().context("a database has ended")?);
+        Ok(time_of(&self.postgres)? + time_of(&self.mariadb)?)
     }
 
     /// Makes `count` transfers, and returns how many that was a second.

@@ -15,6 +15,8 @@ const PACKAGES: [&str; 3] = ["sqlalchemy", "psycopg[binary]", "pymysql"];
 const LIBRARY: &str = "clients/python/src";
 /// Release 0.6.0, whose library takes "not found" for "aborted".
 const RELEASED_COMMIT: &str = "ff719971";
+/// Release 0.8.0, whose members and libraries work beside this one.
+const LAST_RELEASE_COMMIT: &str = "5a18c4f8";
 
 /// `e2e fork-drill`.
 #[derive(clap::Args)]
@@ -35,7 +37,7 @@ pub fn run(althing: &Althing, options: &ForkDrillOptions) -> anyhow::Result<()> 
     let scratch = tempfile::tempdir()?;
     let other_library = match &options.other_library {
         Some(directory) => directory.clone(),
-        None => unpack_released(&repository, scratch.path())?,
+        None => unpack_library(&repository, RELEASED_COMMIT, scratch.path())?,
     };
     let runtime = tokio::runtime::Runtime::new()?;
     let (postgres, mariadb) = runtime.block_on(databases::start_both(&Authority::new(), Engine::Mariadb))?;
@@ -55,14 +57,23 @@ pub fn run(althing: &Althing, options: &ForkDrillOptions) -> anyhow::Result<()> 
 /// `e2e once-drill`.
 #[derive(clap::Args)]
 pub struct OnceDrillOptions {
-    /// Only these steps: ahead, behind, old-disks, pg, promotion or maria
+    /// Only these steps: ahead, behind, old-disks, pg, promotion, maria or days-later
     only: Vec<String>,
+    /// Instead, begin with this binary of the last release and with its library, roll back once, and upgrade
+    #[arg(long, value_name = "BINARY", conflicts_with = "only")]
+    released: Option<PathBuf>,
 }
 
 /// # Errors
 /// A request stays unanswered, or an audit finds a fault.
 pub fn run_once(althing: &Althing, options: &OnceDrillOptions) -> anyhow::Result<()> {
     let python = tools::python_with("fork-drill", &PACKAGES)?;
+    let repository = tools::scripts_dir().join("../..");
+    let scratch = tempfile::tempdir()?;
+    let library = match options.released {
+        Some(_) => unpack_library(&repository, LAST_RELEASE_COMMIT, scratch.path())?,
+        None => repository.join(LIBRARY),
+    };
     let runtime = tokio::runtime::Runtime::new()?;
     let (mut postgres, mut mariadb) =
         runtime.block_on(databases::start_both(&Authority::new(), Engine::Mariadb))?;
@@ -71,7 +82,8 @@ pub fn run_once(althing: &Althing, options: &OnceDrillOptions) -> anyhow::Result
         .arg(tools::scripts_dir().join("clients/forks/once.py"))
         .arg(&althing.binary)
         .args(&options.only)
-        .env("PYTHONPATH", tools::scripts_dir().join("../..").join(LIBRARY))
+        .args(options.released.iter().map(|binary| format!("--released={}", binary.display())))
+        .env("PYTHONPATH", library)
         .env("URL_PG", postgres.url(postgres.port))
         .env("URL_MARIA", mariadb.url(mariadb.port))
         .stdin(Stdio::piped())
@@ -92,10 +104,10 @@ pub fn run_once(althing: &Althing, options: &OnceDrillOptions) -> anyhow::Result
     Ok(())
 }
 
-fn unpack_released(repository: &Path, scratch: &Path) -> anyhow::Result<PathBuf> {
+fn unpack_library(repository: &Path, commit: &str, scratch: &Path) -> anyhow::Result<PathBuf> {
     let archive = scratch.join("library.tar");
     let mut git = Command::new("git");
-    git.current_dir(repository).args(["archive", "--output"]).arg(&archive).args([RELEASED_COMMIT, LIBRARY]);
+    git.current_dir(repository).args(["archive", "--output"]).arg(&archive).args([commit, LIBRARY]);
     tools::run(&mut git)
         .context("the released commit is needed: in a shallow clone, run `git fetch --unshallow`")?;
     tools::run(Command::new("tar").current_dir(scratch).arg("-xf").arg(&archive))?;

@@ -19,7 +19,7 @@ use crate::retention::End;
 /// The end of the last transaction whose markers a sweep may have removed. A position outranks every time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Watermark {
-    /// Its stamp, before cluster version 7. After a clock was ahead, the audit skips what ends until that time.
+    /// Its stamp, which releases before 0.8.0 wrote. After a clock was ahead, the audit skips what ends until that time.
     Time(u64),
     /// Its position in the coordinator's log.
     Position(u64),
@@ -124,14 +124,11 @@ impl Sweeper {
     }
 
     /// The watermark to write before the markers of settled transactions are removed. `newest` is the last end, read after those
-    /// transactions were found settled. `has_positions` says whether every member can read a [`Watermark::Position`].
-    pub fn advance(&mut self, newest: End, has_positions: bool) -> Watermark {
+    /// transactions were found settled.
+    pub fn advance(&mut self, newest: End) -> Watermark {
         assert_invariant!(self.is_audited, AuditFirst, "a sweep would hide what {:?} has lost", self.server);
-        planted!(WatermarkIsTime in self.bugs => let has_positions = false);
-        let next = match has_positions {
-            true => Watermark::Position(newest.position),
-            false => Watermark::Time(newest.stamp_ms.max(Watermark::first_unswept(self.watermark).stamp_ms)),
-        };
+        let next = Watermark::Position(newest.position);
+        planted!(WatermarkIsTime in self.bugs => let next = Watermark::Time(newest.stamp_ms.max(Watermark::first_unswept(self.watermark).stamp_ms)));
         self.watermark = Some(next);
         next
     }
@@ -171,15 +168,14 @@ mod tests {
     #[test]
     fn a_position_replaces_a_time_that_a_wrong_clock_has_left() {
         let newest = End { position: 9, stamp_ms: 100 };
-        assert_eq!(audited_at(Time(7000)).advance(newest, false), Time(7001));
-        assert_eq!(audited_at(Time(7000)).advance(newest, true), Position(9));
+        assert_eq!(audited_at(Time(7000)).advance(newest), Position(9));
         assert!(Position(0) > Time(u64::MAX));
     }
 
     #[test]
     #[should_panic = "AuditFirst"]
     fn no_watermark_comes_before_the_audit() {
-        Sweeper::default().advance(End { position: 1, stamp_ms: 1 }, true);
+        Sweeper::default().advance(End { position: 1, stamp_ms: 1 });
     }
 
     #[test]

@@ -10,9 +10,10 @@ use atomic_commit::Outcome;
 use futures_util::future::join_all;
 use service_kit::ApiError;
 use sim_hooks::{planted, reached};
+use transaction_contract::marker_table;
 use transaction_contract::operation::Target;
 use transaction_contract::participant::{BranchError, Trace, within_timeout};
-use transaction_contract::xid::TransactionId;
+use transaction_contract::xid::{Attempt, TransactionId};
 
 use crate::api::message::unknown_outcome;
 use crate::limits::BRANCHES_MAX;
@@ -57,7 +58,7 @@ pub async fn examine(term: &Term, live: &Live) -> Result<Findings, ApiError> {
         None => (record.pending().map(|branch| branch.target.clone()).collect(), None),
     };
     let mut findings = Findings { sibling_decision, ..Findings::default() };
-    for (target, traces) in search(term, targets, &record.xid(0).transaction).await {
+    for (target, traces) in search(term, targets, &record.xid(0).transaction, Some(record.attempt)).await {
         match traces {
             Ok(traces) => {
                 for Trace { xid, has_committed } in
@@ -108,7 +109,7 @@ pub async fn find_lost_run(
     planted!(LostIdRunsAgain => return Ok(None));
     let mut found = Vec::new();
     let mut unread = None;
-    for (target, traces) in search(term, targets, id).await {
+    for (target, traces) in search(term, targets, id, None).await {
         match traces {
             Ok(traces) => found.extend(traces.into_iter().map(|trace| (target.clone(), trace))),
             Err(error) => unread = Some(cannot_tell(&target, &error)),
@@ -137,13 +138,31 @@ async fn search(
     term: &Term,
     targets: Vec<Target>,
     id: &TransactionId,
+    attempt: Option<Attempt>,
 ) -> Vec<(Target, Result<Vec<Trace>, BranchError>)> {
     let search_in = |target: Target| async move {
-        let traces =
-            within_timeout(async { term.participants.find(&target)?.traces(id, term.origin()).await }).await;
+        let traces = within_timeout(traces_in(term, &target, id, attempt)).await;
         (target, traces)
     };
     join_all(targets.into_iter().map(search_in)).await
+}
+
+/// Packed markers can be found only by their `attempt`. They are read last, since that is where a sweep moves the others.
+async fn traces_in(
+    term: &Term,
+    target: &Target,
+    id: &TransactionId,
+    attempt: Option<Attempt>,
+) -> Result<Vec<Trace>, BranchError> {
+    let participant = term.participants.find(target)?;
+    let mut traces = participant.traces(id, term.origin()).await?;
+    if let Some(attempt) = attempt.filter(|attempt| attempt.origin != term.origin())
+        && let Some(table) = participant.marker_table()
+    {
+        let packed = marker_table::packed(table.await?, id, attempt).await?;
+        traces.extend(packed.into_iter().map(|xid| Trace { xid, has_committed: true }));
+    }
+    Ok(traces)
 }
 
 fn sibling_decision(term: &Term, orphan: &Record) -> Result<Option<Outcome>, ApiError> {

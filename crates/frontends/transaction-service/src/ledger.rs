@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use service_kit::{ApiError, Feature};
+use service_kit::{ApiError, Feature, cluster_time};
 use sim_hooks::planted;
+use transaction_contract::marker_pack;
 use transaction_contract::marker_table::Kept;
 use transaction_contract::operation::Target;
 use transaction_contract::participant::{Answer, BranchError, InDoubt, Ledger};
@@ -112,13 +113,13 @@ impl Ledger for Records {
         self.term.epoch()
     }
 
-    fn keeps_markers(&self) -> bool {
-        planted!(MarkersGoAtOnce => return false);
-        self.term.host.has(Feature::HistoryIdentity)
-    }
-
-    fn has_positions(&self) -> bool {
-        self.term.host.has(Feature::KeyedCommits)
+    fn rows_to_keep(&self, markers: &[Xid]) -> Vec<String> {
+        planted!(MarkersGoAtOnce => return Vec::new());
+        let swept_at = Duration::from_millis(cluster_time::latest_ms());
+        if self.term.host.has(Feature::PackedMarkers) {
+            return marker_pack::pack(markers, swept_at);
+        }
+        markers.iter().map(|xid| Kept { xid: xid.clone(), swept_at }.to_string()).collect()
     }
 
     fn expired(&self, mut kept: Vec<Kept>) -> Vec<Kept> {

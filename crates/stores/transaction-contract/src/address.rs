@@ -51,9 +51,6 @@ pub enum ChannelBinding {
     Require,
 }
 
-/// The parameters that release 0.7.0 refuses, normalized.
-const SINCE_VERSION_7: [&str; 4] = ["requireauth", "sslcertmode", "minprotocolversion", "maxprotocolversion"];
-
 /// The methods of libpq's `require_auth`.
 const LOGIN_METHODS: [&str; 7] = ["none", "password", "md5", "scram-sha-256", "gss", "sspi", "oauth"];
 
@@ -92,10 +89,6 @@ pub struct Address {
     pub application_name: String,
     /// For each host.
     pub connect_timeout: Duration,
-    /// Whether cluster version 1 cannot read this URL.
-    pub is_extended: bool,
-    /// Whether cluster version 6 cannot read it.
-    pub needs_version_7: bool,
     asked_ssl_mode: Option<SslMode>,
     has_ca: bool,
     redacted: String,
@@ -126,10 +119,9 @@ impl Address {
         for host in more_hosts.split(',').skip(1) {
             hosts.push(host_of(&parse_url(&format!("db://{host}"))?, default_port)?);
         }
+        let has_database_syntax = hosts.len() > 1 || bare != text || url.scheme().contains(['+', '2']);
         let mut address = Address {
             kind,
-            is_extended: hosts.len() > 1 || bare != text || url.scheme().contains(['+', '2']),
-            needs_version_7: false,
             hosts,
             user: decode(url.username())?,
             password: url.password().map(decode).transpose()?.map(Secret::new),
@@ -146,7 +138,7 @@ impl Address {
         };
         match kind {
             Kind::Http if url.query().is_some() => Err("a service's URL takes no query".to_owned()),
-            Kind::Http if address.is_extended => Err("a service's URL is http(s)://HOST/PATH".to_owned()),
+            Kind::Http if has_database_syntax => Err("a service's URL is http(s)://HOST/PATH".to_owned()),
             Kind::Http if has_ca => Err("a service is verified with the system's CA certificates".to_owned()),
             Kind::Http => Ok(address),
             _ => address.read_query(&url).map(|()| address),
@@ -182,9 +174,6 @@ impl Address {
         let may_be_password =
             url.username().is_empty() && url.query().is_some_and(|query| query.contains('@'));
         for (name, value) in url.query_pairs() {
-            self.is_extended |=
-                name != "sslmode" || !matches!(&*value, "disable" | "require" | "verify-full");
-            self.needs_version_7 |= SINCE_VERSION_7.contains(&normalized(&name).as_str());
             self.set(&normalized(&name), &value).map_err(|why| match may_be_password {
                 true => format!("a parameter of the URL {why}; {ESCAPE_ADVICE}"),
                 false => format!("the URL's parameter {name} {why}"),
@@ -344,7 +333,7 @@ mod tests {
     fn the_password_is_decoded_and_never_shown() {
         let address = Address::parse("postgres://app:s%40c,ret@[::1]/shop?sslmode=require", false).unwrap();
         assert_eq!(address.hosts, [("::1".to_owned(), 5432)]);
-        assert_eq!((&address.password, address.is_extended), (&Some("s@c,ret".into()), false));
+        assert_eq!(address.password, Some("s@c,ret".into()));
         assert_eq!(address.redacted(), "postgres://app@[::1]/shop?sslmode=require");
         assert_eq!(Address::parse("https://token@pay/tx", false).unwrap().redacted(), "https://pay/tx");
 
@@ -372,7 +361,7 @@ mod tests {
             ("jdbc:mysql://h/d?user=u&sslMode=VERIFY_IDENTITY&useSSL=true", SslMode::VerifyFull),
         ] {
             let address = Address::parse(url, false).expect(url);
-            assert_eq!((address.ssl_mode(), address.is_extended), (mode, true), "{url}");
+            assert_eq!(address.ssl_mode(), mode, "{url}");
         }
     }
 
@@ -388,12 +377,6 @@ mod tests {
         assert_eq!(parse("sslcertmode=require").unwrap().ssl_mode(), SslMode::Require);
         assert!(parse("min_protocol_version=3.0&max_protocol_version=latest").is_ok());
         assert!(parse("min_protocol_version=3.2").is_err());
-        for query in
-            ["require_auth=md5", "sslcertmode=allow", "min_protocol_version=3.0", "max_protocol_version=3.2"]
-        {
-            assert!(parse(query).unwrap().needs_version_7, "{query}");
-        }
-        assert!(!parse("channel_binding=require").unwrap().needs_version_7);
     }
 
     #[test]

@@ -10,6 +10,7 @@
 
 pub mod address;
 pub mod decimal;
+pub mod marker_pack;
 pub mod marker_table;
 pub mod operation;
 pub mod panics;

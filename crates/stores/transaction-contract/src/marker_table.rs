@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!   althing-ORIGIN-EPOCH-SEQUENCE-N:ID    a marker: the branch has committed
-//!   ran-ID:althing-…-N:SECONDS            the same after a sweep, kept for a cluster that goes back in time
+//!   pack-ORIGIN-EPOCH-BUCKET:SECONDS:…    a dozen markers after a sweep, kept for a cluster that goes back in time (`marker_pack`)
+//!   ran-ID:althing-…-N:SECONDS            one marker after a sweep, before cluster version 8
 //!   once-KEY                              a key: every attempt at a client's own id inserts this same row, so only one commits
 //!   ran-KEY:althing-…-N:SECONDS           inserted with the key; it names the attempt, and the key expires with it
 //!   swept-ORIGIN-pREVISION                the watermark of the last sweep; before cluster version 7, a time
@@ -14,8 +15,9 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
+use crate::marker_pack;
 use crate::participant::{Answer, BranchError, InDoubt};
-use crate::xid::{QUALIFIER_PREFIX, TransactionId, Xid};
+use crate::xid::{Attempt, QUALIFIER_PREFIX, TransactionId, Xid};
 
 /// Starts the row of a [`Kept`].
 pub const KEPT_PREFIX: &str = "ran-";
@@ -61,7 +63,8 @@ pub struct Selection {
     pub limit: Option<usize>,
 }
 
-/// A marker that a sweep has put aside. These rows are ordered by transaction, and no scan reads them all.
+/// A marker that a sweep has put aside, or the date of a key. Its row sorts by transaction, unless it is in a pack.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Kept {
     /// The branch that has committed.
     pub xid: Xid,
@@ -98,9 +101,13 @@ impl Kept {
 
     /// Its row, after that of the key if it stands for one. They are inserted and deleted together.
     pub fn rows(&self) -> Vec<String> {
+        self.key_row().into_iter().chain([self.to_string()]).collect()
+    }
+
+    /// The row of the key that it dates, if it dates one.
+    pub fn key_row(&self) -> Option<String> {
         let name = &self.xid.transaction;
-        let key = name.is_key().then(|| format!("{KEY_PREFIX}{name}"));
-        key.into_iter().chain([self.to_string()]).collect()
+        name.is_key().then(|| format!("{KEY_PREFIX}{name}"))
     }
 }
 
@@ -122,7 +129,8 @@ pub fn key_rows(key: TransactionId, xid: &Xid) -> Vec<String> {
     Kept { xid: Xid { transaction: key, ..xid.clone() }, swept_at }.rows()
 }
 
-/// The committed branches of the transactions that `id` covers. It reads in the order in which a marker moves.
+/// The committed branches of the transactions that `id` covers. It reads in the order in which a marker moves. A branch whose marker is
+/// in a pack shows only by its key.
 pub fn committed(
     mut table: Box<dyn MarkerTable>,
     id: &TransactionId,
@@ -142,6 +150,24 @@ pub fn committed(
             .filter_map(|row| Xid::parse(row))
             .chain(kept)
             .filter(|xid| id.covers(&xid.transaction))
+            .collect())
+    })
+}
+
+/// The committed branches of one attempt at the transaction `id`, whose markers are in packs.
+pub fn packed(
+    mut table: Box<dyn MarkerTable>,
+    id: &TransactionId,
+    attempt: Attempt,
+) -> BoxFuture<'_, Result<Vec<Xid>, BranchError>> {
+    Box::pin(async move {
+        let rows = table.select(&Selection::of(marker_pack::prefix_of(attempt))).await?;
+        table.release();
+        let rows = rows.ok_or_else(|| BranchError::unavailable("the marker table is gone"))?;
+        let markers = rows.iter().filter_map(|row| marker_pack::unpack(row)).flatten().map(|kept| kept.xid);
+        Ok(markers
+            .filter(|xid| xid.attempt == attempt)
+            .map(|xid| Xid { transaction: id.clone(), ..xid })
             .collect())
     })
 }

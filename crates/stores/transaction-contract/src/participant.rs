@@ -39,6 +39,11 @@ pub type Answer<'a, T> = BoxFuture<'a, Result<T, BranchError>>;
 
 /// Something that can take part in transactions.
 pub trait Participant: Send + Sync {
+    /// What an operator has to do before [`check`](Participant::check), if that would stop the database's replication.
+    fn harm_to_subscribers(&self) -> Answer<'_, Option<String>> {
+        Box::pin(async { Ok(None) })
+    }
+
     /// Checks the settings of a resource that is being added. An error says what to change.
     fn check(&self) -> Answer<'_, Checked> {
         Box::pin(async { Ok(Checked::default()) })
@@ -74,7 +79,7 @@ pub trait Participant: Send + Sync {
         None
     }
 
-    /// What other histories than that of `own_origin` have left of the transactions that `id` covers.
+    /// What other histories than that of `own_origin` have left of the transactions that `id` covers. It reads no packs, which have no ids.
     fn traces<'a>(&'a self, id: &'a TransactionId, own_origin: u64) -> Answer<'a, Vec<Trace>> {
         Box::pin(async move {
             // In this order, a branch that commits meanwhile is not missed.
@@ -171,11 +176,8 @@ pub trait Ledger: Sync {
     /// That of this leader.
     fn epoch(&self) -> u64;
 
-    /// Whether the markers of settled branches are kept, for a cluster that goes back in time.
-    fn keeps_markers(&self) -> bool;
-
-    /// Whether every member can read a watermark that is a position.
-    fn has_positions(&self) -> bool;
+    /// The rows that a sweep keeps in the place of these settled markers, for a cluster that goes back in time.
+    fn rows_to_keep(&self, markers: &[Xid]) -> Vec<String>;
 
     /// Those of these kept markers that are this cluster's to delete now.
     fn expired(&self, kept: Vec<Kept>) -> Vec<Kept>;

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use service_kit::{Feature, Host};
+use service_kit::Host;
 use tls::rustls::pki_types::pem::PemObject;
 use tls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use transaction_contract::address::{Address, SslMode};
@@ -83,15 +83,5 @@ impl Endpoint {
             }
         }
         Ok(())
-    }
-
-    /// Whether a PostgreSQL resource may be given a marker table.
-    pub fn allows_markers(&self) -> bool {
-        self.host.has(Feature::OwnedTransactions)
-    }
-
-    /// Whether receipts may hold what an audit after a failover needs.
-    pub fn is_audited(&self) -> bool {
-        self.host.has(Feature::ExtendedTransactions)
     }
 }

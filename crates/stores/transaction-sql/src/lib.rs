@@ -3,6 +3,7 @@
 //! [`Postgres`] and [`Mysql`] implement the traits of `transaction-contract`. Not here: the decisions, and any row in `system`.
 
 mod endpoint;
+mod expiry;
 mod mysql;
 mod parameter;
 mod pool;

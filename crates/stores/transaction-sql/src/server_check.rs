@@ -10,7 +10,7 @@ use transaction_contract::participant::BranchError;
 const VALID_FOR: Duration = Duration::from_millis(250);
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// An SQL condition that holds only on the resource's current server, and when that was asked.
+/// What a branch's statements check to tell the resource's current server, and when that was asked.
 #[derive(Default)]
 pub struct ServerCheck(Mutex<Option<(Instant, Option<String>)>>);
 

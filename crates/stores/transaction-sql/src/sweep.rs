@@ -1,32 +1,27 @@
 //! Puts the markers of settled branches aside until they expire, and audits a server first if [`transaction_recovery::Sweeper`] asks for it.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use service_kit::cluster_time;
 use sim_hooks::reached;
-use transaction_contract::marker_table::{KEPT_PREFIX, Kept, MarkerTable, Selection};
+use transaction_contract::marker_pack::PACK_PREFIX;
+use transaction_contract::marker_table::{KEPT_PREFIX, MarkerTable, Selection};
 use transaction_contract::participant::{BranchError, InDoubt, Ledger};
 use transaction_contract::xid::{QUALIFIER_PREFIX, Xid};
 use transaction_recovery::{Audit, End, Watermark};
 
+use crate::expiry::Expiry;
+
 /// Ends the receipt of a PostgreSQL branch that has a marker.
 pub const MARKED: &str = "+marker";
-
-/// A sweep looks at this many kept markers, and at more while many come or go.
-const EXPIRY_ROWS_MIN: usize = 200;
-const EXPIRY_ROWS_MAX: usize = 50_000;
-/// How many it looks at for each one that comes or goes. This bounds the share of kept markers that are overdue.
-const EXPIRY_FACTOR: usize = 4;
 
 /// What the sweeps of one database remember.
 #[derive(Default)]
 pub struct Sweeper {
     core: transaction_recovery::Sweeper,
-    /// The kept marker after which the search for expired ones goes on.
-    expiry_cursor: String,
-    last_expired: usize,
+    /// Of the dates of keys, and of the markers that have a row each.
+    singles: Expiry,
+    packs: Expiry,
 }
 
 /// The rows of the marker table.
@@ -39,6 +34,11 @@ struct Rows {
 /// Whether the branch wrote a marker that sweeps account for. In MySQL and MariaDB, its receipt is then its qualifier.
 pub fn has_marker(InDoubt { xid, receipt, .. }: &InDoubt) -> bool {
     receipt.as_ref().is_some_and(|receipt| receipt.ends_with(MARKED) || *receipt == xid.qualifier())
+}
+
+/// Whether the branch is of a client's own id, and so has inserted a key.
+fn has_key(Xid { transaction, .. }: &Xid) -> bool {
+    transaction.stem().is_some() || transaction.sequence().is_none()
 }
 
 impl Sweeper {
@@ -71,44 +71,23 @@ impl Sweeper {
                 }
             }
             let settled: Vec<Xid> = rows.markers.into_iter().filter(|xid| ledger.is_settled(xid)).collect();
+            let (mut added_singles, mut added_packs) = (0, 0);
             if !settled.is_empty() {
-                let watermark = self.core.advance(ledger.newest_end()?, ledger.has_positions());
-                let mut new = vec![watermark.row(origin)];
-                if ledger.keeps_markers() {
-                    reached!("a sweep keeps the markers of finished transactions");
-                    let swept_at = Duration::from_millis(cluster_time::latest_ms());
-                    new.extend(settled.iter().map(|xid| Kept { xid: xid.clone(), swept_at }.to_string()));
-                }
+                let watermark = self.core.advance(ledger.newest_end()?);
+                let kept = ledger.rows_to_keep(&settled);
+                reached!("a sweep keeps the markers of finished transactions", if !kept.is_empty());
+                added_packs = kept.iter().filter(|row| row.starts_with(PACK_PREFIX)).count();
+                added_singles = kept.len() - added_packs + settled.iter().filter(|xid| has_key(xid)).count();
+                let new = [vec![watermark.row(origin)], kept].concat();
                 let mut old: Vec<String> = settled.iter().map(Xid::to_string).collect();
                 old.extend(
                     rows.watermarks.iter().filter(|old| **old != watermark).map(|old| old.row(origin)),
                 );
                 table.replace(&new, &old).await?;
             }
-            self.expire(table, ledger, settled.len()).await
+            self.singles.step(table, ledger, KEPT_PREFIX, added_singles).await?;
+            self.packs.step(table, ledger, PACK_PREFIX, added_packs).await
         })
-    }
-
-    /// Goes round the kept markers, a page for each sweep.
-    async fn expire(
-        &mut self,
-        table: &mut dyn MarkerTable,
-        ledger: &dyn Ledger,
-        added: usize,
-    ) -> Result<(), BranchError> {
-        let limit = (EXPIRY_FACTOR * added.max(std::mem::take(&mut self.last_expired)))
-            .clamp(EXPIRY_ROWS_MIN, EXPIRY_ROWS_MAX);
-        let page =
-            Selection { after: self.expiry_cursor.clone(), limit: Some(limit), ..Selection::of(KEPT_PREFIX) };
-        let Some(rows) = table.select(&page).await? else { return Ok(()) };
-        let kept: Vec<Kept> = rows.iter().filter_map(|row| Kept::parse(row)).collect();
-        let cursor = kept.last().filter(|_| rows.len() == limit).map(Kept::to_string);
-        let expired = ledger.expired(kept);
-        if !expired.is_empty() {
-            table.replace(&[], &Vec::from_iter(expired.iter().flat_map(Kept::rows))).await?;
-        }
-        (self.expiry_cursor, self.last_expired) = (cursor.unwrap_or_default(), expired.len());
-        Ok(())
     }
 
     /// Either a migration has dropped the table, or this is a replica that stopped before the table was created.
@@ -124,7 +103,7 @@ impl Sweeper {
             ledger.report_lost(lost.into_iter().map(|branch| branch.xid).collect()).await?;
         }
         self.core.on_audited(server);
-        let watermark = self.core.advance(ledger.newest_end()?, ledger.has_positions());
+        let watermark = self.core.advance(ledger.newest_end()?);
         let created = table.create(&watermark.row(ledger.origin())).await;
         created.map_err(|error| error.at("the marker table is gone, and cannot be created"))?;
         tracing::warn!(

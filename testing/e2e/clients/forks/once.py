@@ -1,4 +1,5 @@
-"""Wrong clocks, old disks, a forced promotion and a failover of each database, while 16 customers repeat their orders.
+"""Wrong clocks, old disks, a forced promotion, a failover of each database and a pause of six days, while 16 customers repeat
+their orders and a logical subscriber follows PostgreSQL. With --released, the last release stores the orders instead, and is upgraded.
 
 `e2e once-drill` runs this, with the databases in URL_PG and URL_MARIA. It obeys the printed lines that start with "> ", and
 confirms each on standard input. The books are audited after each step.
@@ -9,6 +10,7 @@ confirms each on standard input. The books are audited after each step.
 import argparse
 import select
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
@@ -19,6 +21,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import books
+import subscriber
 from link import Link
 from sites import FLAGS, Site, until
 from starter import Member
@@ -26,6 +29,7 @@ from starter import Member
 SERVERS = {"pg": "postgres", "maria": "mariadb"}
 # Time for a cluster to act on a wrong clock, or on a database that it cannot see.
 HARM_SECONDS = 10
+MARKER_TABLES = {"pg": "althing.branches", "maria": "althing_branches"}
 
 
 def tell_database(command: str, database: str) -> None:
@@ -33,9 +37,20 @@ def tell_database(command: str, database: str) -> None:
     input()
 
 
+def with_clock(offset: str, command: list[str]) -> list[str]:
+    library = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))
+    return ["env", f"LD_PRELOAD={library}", f"FAKETIME={offset}", "DONT_FAKE_MONOTONIC=1", *command]
+
+
+def rows(prefix: str) -> set[tuple[str, str]]:
+    """Some of Althing's rows, each with its database."""
+    select = "SELECT xid FROM {} WHERE xid LIKE '{}%%'"
+    return {(name, row) for name, table in MARKER_TABLES.items() for row in books.query(name, select.format(table, prefix))}
+
+
 class Drill:
-    def __init__(self, program: str, stack: ExitStack) -> None:
-        self.program, self.stack = program, stack
+    def __init__(self, program: str, stack: ExitStack, *, has_subscriber: bool) -> None:
+        self.program, self.stack, self.has_subscriber = program, stack, has_subscriber
         self.directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="althing-e2e-")))
         self.book = books.Book(self.directory / "book")
         self.faults: dict[str, set[str]] = defaultdict(set)
@@ -44,9 +59,17 @@ class Drill:
         self.balancer = Link([])
         self.move_clients(self.new_site(3))
         books.create_tables()
+        if has_subscriber:
+            subscriber.administer("bank", "ALTER SYSTEM SET wal_level = logical")
+            tell_database("crash", "pg")
+            tell_database("start", "pg")
+            subscriber.attach()
         self.site.run("keyspace", "create", "system")
         for name, url in books.URLS.items():
-            self.site.run("resource", "add", name, url.render_as_string(hide_password=False))
+            if has_subscriber and name == "pg":
+                subscriber.add_resource(self.site, name, url.render_as_string(hide_password=False))
+            else:
+                self.site.run("resource", "add", name, url.render_as_string(hide_password=False))
         command = [sys.executable, "-B", Path(__file__).with_name("repeating_customers.py"), self.book.path, self.balancer.port]
         self.customers = subprocess.Popen([*map(str, command)], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         stack.enter_context(self.customers)
@@ -101,6 +124,10 @@ class Drill:
         found["called damaged"] -= self.reported
         results = {(it.attempt, it.transaction) for it in self.book.lines("committed") if it.transaction != "-"}
         found["given two results"] = {attempt for attempt, count in Counter(attempt for attempt, _ in results).items() if count > 1}
+        if self.has_subscriber:
+            with suppress(AssertionError):
+                until("the subscriber has every order", lambda: not subscriber.missing_orders(), 60)
+            found["not at the subscriber"] = subscriber.missing_orders()
         for kind, cases in found.items():
             self.report(kind, cases)
 
@@ -115,11 +142,10 @@ class Drill:
     def wrong_clock(self, offset: str) -> None:
         """After a power cut, two members return. The one with the wrong clock leads."""
         wrong, right, late = self.site.members
-        library = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))
         usual = wrong.serve
         with self.step(f"a clock at {offset}"):
             self.site.kill()
-            wrong.serve = ["env", f"LD_PRELOAD={library}", f"FAKETIME={offset}", "DONT_FAKE_MONOTONIC=1", *usual, "--leader-priority=9"]
+            wrong.serve = with_clock(offset, [*usual, "--leader-priority=9"])
             wrong.start()
             right.start()
             Site([wrong, right]).await_serving()
@@ -133,8 +159,50 @@ class Drill:
             wrong.start()
             self.site.await_serving()
 
-    def old_disks(self) -> None:
-        """All machines are rebuilt from snapshots. The databases have all their data, and start later."""
+    def days_later(self) -> None:
+        """It leaves the clocks ahead, so no step can follow."""
+        usual = {it: it.serve for it in self.site.members}
+
+        def restart_at(offset: str) -> None:
+            self.site.kill()
+            for member, command in usual.items():
+                member.serve = with_clock(offset, command)
+            self.site.start()
+            self.site.await_serving()
+
+        with self.step("retries after six days"):
+            keys = rows("once-")
+            restart_at("+6d")
+            time.sleep(HARM_SECONDS)
+            self.report("a key is gone after six days", {str(it) for it in keys - rows("once-")})
+        # Otherwise the step would also pass on a cluster that ignores the clocks, or never removes a row.
+        early = keys | rows("pack-")
+        restart_at("+14d")
+        until("the keys and markers expire", lambda: not early & (rows("once-") | rows("pack-")))
+
+    def replace_members(self, program: str) -> None:
+        """One at a time, while the customers order."""
+        for member in self.site.members:
+            member.stop(signal.SIGTERM)
+            member.program = member.serve[0] = program
+            member.start()
+            self.site.await_serving()
+            self.await_orders()
+
+    def upgrade(self, program: str) -> None:
+        with self.step("an upgrade and its roll-back"):
+            self.replace_members(program)
+            self.tell_customers("repeat")
+            self.replace_members(self.program)
+        # The cluster loses its records of the last orders, so only the rows that the release has left in the databases refuse them.
+        self.old_disks(program)
+        with self.step("the upgrade is finalized"):
+            assert not rows("pack-"), "markers are packed while the last release may take over"
+            self.site.run("upgrade", "finalize")
+            until("markers are packed", lambda: rows("pack-"))
+
+    def old_disks(self, program: str | None = None) -> None:
+        """All machines are rebuilt from snapshots, and run `program` if it is given. The databases have all their data, and start later."""
         disks = {it.directory / it.name: self.directory / it.name for it in self.site.members}
         with self.step("old disks, with the databases late"):
             fork = self.fork()
@@ -149,6 +217,8 @@ class Drill:
             for disk, snapshot in disks.items():
                 shutil.rmtree(disk)
                 shutil.move(snapshot, disk)
+            for member in self.site.members:
+                member.program = member.serve[0] = program or member.program
             self.site.start()
             self.site.await_serving()
             self.tell_customers("repeat")
@@ -217,15 +287,20 @@ def main() -> None:
         "pg": lambda drill: drill.failover("pg"),
         "promotion": Drill.forced_promotion,
         "maria": lambda drill: drill.failover("maria"),
+        "days-later": Drill.days_later,
     }
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("althing", help="the server's binary")
     parser.add_argument("only", nargs="*", help=f"some of the steps: {', '.join(steps)}")
+    parser.add_argument("--released", help="the last release's binary, from which to upgrade; it replaces the other steps")
     options = parser.parse_args()
     if unknown := set(options.only) - steps.keys():
         parser.error(f"there is no step {min(unknown)}")
+    if options.released:
+        steps = {"upgrade": lambda drill: drill.upgrade(options.althing)}
     with ExitStack() as stack:
-        drill = Drill(options.althing, stack)
+        # The last release stops a subscriber.
+        drill = Drill(options.released or options.althing, stack, has_subscriber=not options.released)
         for name, step in steps.items():
             if name in (options.only or steps):
                 step(drill)

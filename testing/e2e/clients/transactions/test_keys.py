@@ -161,7 +161,7 @@ def test_one_call_seals_only_the_transaction_that_was_begun(db: Database, cursor
 
 @pytest.mark.parametrize("db", [PG], ids=repr)
 def test_the_schema_of_an_earlier_release_gets_the_functions(db: Database, cursor: Any, add_other: Any) -> None:
-    db.query("DROP FUNCTION althing.settle, althing.seal")
+    db.query("DROP FUNCTION althing.vote, althing.add_rows")
     add_other(db.url)
     begun = api("transactions/begin?votes", {"enlist": ["other"]})
     assert run(cursor, begun["enlisted"][0], "SELECT 1")

@@ -204,17 +204,24 @@ async fn claims(rig: &Rig, resource: &str) -> anyhow::Result<Vec<String>> {
     database.query(&format!("SELECT xid FROM {table} WHERE xid LIKE 'claim-%' ORDER BY xid")).await
 }
 
-/// Adds a marker that was swept in 1970 beside the transaction's own.
+/// Adds a marker and a pack that were swept in 1970, beside the transaction's own pack.
 async fn markers_are_kept_until_they_expire(rig: &Rig, id: &str) -> anyhow::Result<()> {
     let shown = rig.finished(id).await?;
     for resource in ["pg", "maria"] {
         let (database, table) = marker_table(rig, resource);
-        let old = format!("ran-{id}:{}1", super::rig::xid_in(&shown, resource)?.trim_end_matches(id));
-        database.query(&format!("INSERT INTO {table} VALUES ('{old}')")).await?;
+        let xid = super::rig::xid_in(&shown, resource)?;
+        let qualifier = xid.trim_end_matches(id).trim_end_matches(':');
+        // Without the branch's number, and the five digits of the sequence number that an entry has.
+        let attempt = qualifier.trim_start_matches("althing-").rsplit_once('-').context("no branch")?.0;
+        let (bucket, offset) = attempt.split_at(attempt.len() - 5);
+        let (single, pack) = (format!("ran-{id}:{qualifier}:1"), format!("pack-{bucket}:1:{offset}00"));
+        database.query(&format!("INSERT INTO {table} VALUES ('{single}'), ('{pack}')")).await?;
         until_ok_async("only the new marker is kept", async || {
-            let kept =
-                database.query(&format!("SELECT xid FROM {table} WHERE xid LIKE 'ran-{id}:%'")).await?;
-            ensure!(kept.len() == 1 && kept[0] != old, "{kept:?}");
+            let rows = format!(
+                "xid LIKE '%:{id}' OR xid LIKE 'ran-{id}:%' OR xid LIKE 'pack-{bucket}:%:%{offset}%'"
+            );
+            let kept = database.query(&format!("SELECT xid FROM {table} WHERE {rows}")).await?;
+            ensure!(kept.len() == 1 && kept[0].starts_with("pack-") && kept[0] != pack, "{kept:?}");
             Ok(())
         })
         .await?;

@@ -178,6 +178,8 @@ async fn traps(rig: &mut Rig, only: &[String]) -> anyhow::Result<()> {
         rehearsal::a_database_that_cannot_prepare_serves_lone_branches,
         rehearsal::a_database_in_which_recovery_fails_is_refused,
         rehearsal::a_role_that_the_user_cannot_become_is_named_and_prepares_nothing,
+        rehearsal::a_publication_of_all_tables_is_refused_and_one_of_some_is_not,
+        rehearsal::a_lost_grant_comes_back_and_a_revoked_one_is_named,
         postgres_traps::prepare_is_silent_after_a_failure_or_outside_a_transaction,
         postgres_traps::temporary_tables_and_notifications_cannot_be_prepared,
         postgres_traps::a_rollback_overtakes_a_slow_prepare,

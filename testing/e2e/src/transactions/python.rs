@@ -13,7 +13,8 @@ use tempfile::TempDir;
 use super::bank::{BETWEEN_FAULTS, VICTIMS, is_quiet, strike};
 use super::rig::Rig;
 
-const PACKAGES: [&str; 15] = [
+const PACKAGES: [&str; 16] = [
+    "alembic",
     "sqlalchemy[asyncio]",
     "django",
     "djangorestframework",

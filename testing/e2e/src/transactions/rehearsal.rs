@@ -20,6 +20,7 @@ pub async fn a_database_that_cannot_prepare_serves_lone_branches(rig: &mut Rig) 
     rig.postgres.restart(&["--max_prepared_transactions=0"]).await?;
     let said = rig.members.succeed(&add)?;
     ensure!(said.contains("ALTER SYSTEM SET max_prepared_transactions"), "{said}");
+    ensure!(said.contains("first on any standby"), "{said}");
     rig.members.succeed(&["tx", "run", "--sql", "lone: INSERT INTO marks VALUES ('lone')"])?;
     rig.has_marks("lone", [true, false]).await?;
     rig.members.fail(&marking("disabled", &[]), "prepared transactions are disabled")?;
@@ -83,6 +84,63 @@ pub async fn a_role_that_the_user_cannot_become_is_named_and_prepares_nothing(
     enlist_as_web(rig, "reachable").await?;
     rig.has_marks("reachable", [true, false]).await?;
     rig.postgres.query("DROP OWNED BY web; DROP ROLE web; ALTER ROLE app NOCREATEROLE").await.map(drop)
+}
+
+/// `e2e once-drill` follows the advice with a real subscriber.
+pub async fn a_publication_of_all_tables_is_refused_and_one_of_some_is_not(
+    rig: &mut Rig,
+) -> anyhow::Result<()> {
+    rig.postgres.restart(&["--wal_level=logical"]).await?;
+    rig.postgres.query("CREATE DATABASE published OWNER app").await?;
+    let administrator = format!("postgres://postgres@127.0.0.1:{}/published", rig.postgres.port);
+    let administrator = connect_postgres(&administrator).await?;
+    let url = rig.postgres.url(rig.postgres.port).replace("/bank", "/published");
+    let add = ["resource", "add", "published", &url, "--replace"];
+
+    administrator.batch_execute("CREATE PUBLICATION everything FOR ALL TABLES").await?;
+    rig.members.fail(&add, "the publication everything")?;
+    rig.members.succeed(&[&add[..], &["--subscribers-ready"]].concat())?;
+    rig.members.succeed(&add).context("a table that exists does no new harm")?;
+
+    // A sweep does not bring the table back either.
+    administrator.batch_execute("DROP SCHEMA althing CASCADE").await?;
+    until_ok_async("the scan names the publication", async || {
+        ensure!(
+            rig.members.succeed(&["resource", "list", "--json"])?.contains("--subscribers-ready"),
+            "it does not"
+        );
+        Ok(())
+    })
+    .await?;
+    rig.members.succeed(&["resource", "remove", "published", "--force"])?;
+
+    let some = "DROP PUBLICATION everything; CREATE TABLE t (n int); CREATE PUBLICATION chosen FOR TABLE t";
+    administrator.batch_execute(some).await?;
+    rig.members.succeed(&add)?;
+    rig.members.succeed(&["resource", "remove", "published", "--force"])?;
+    rig.postgres.restart(&[]).await
+}
+
+pub async fn a_lost_grant_comes_back_and_a_revoked_one_is_named(rig: &mut Rig) -> anyhow::Result<()> {
+    let create =
+        format!("CREATE ROLE web LOGIN PASSWORD '{PASSWORD}'; GRANT web TO app; GRANT ALL ON marks TO web");
+    rig.postgres.query(&create).await?;
+    let add = ["resource", "add", "pg", &rig.postgres.plain_url(rig.to_postgres.port), "--replace"];
+
+    // As after `pg_dump --no-acl`.
+    rig.postgres.query("UPDATE pg_namespace SET nspacl = NULL WHERE nspname = 'althing'").await?;
+    let said = rig.members.succeed(&add)?;
+    ensure!(!said.contains("cannot enlist"), "{said}");
+    enlist_as_web(rig, "moved").await?;
+
+    rig.postgres.query("REVOKE USAGE ON SCHEMA althing FROM PUBLIC").await?;
+    let said = rig.members.succeed(&add)?;
+    ensure!(said.contains("GRANT USAGE ON SCHEMA althing TO web"), "{said}");
+    ensure!(enlist_as_web(rig, "revoked").await.is_err(), "the administrator's choice was undone");
+    rig.postgres
+        .query("GRANT USAGE ON SCHEMA althing TO PUBLIC; DROP OWNED BY web; DROP ROLE web")
+        .await
+        .map(drop)
 }
 
 async fn enlist_as_web(rig: &Rig, mark: &str) -> anyhow::Result<()> {

@@ -68,11 +68,14 @@ pub struct AddArgs {
     /// Change the URL of an existing resource, for a new password or address; its roles and settings stay
     #[arg(long)]
     replace: bool,
+    /// Create Althing's table in a PostgreSQL that publishes all its tables; each subscriber must have that table already
+    #[arg(long)]
+    subscribers_ready: bool,
     #[command(flatten)]
     settings: Settings,
 }
 
-#[derive(Debug, Default, PartialEq, Args, serde::Serialize)]
+#[derive(Debug, Args, serde::Serialize)]
 #[group(skip)]
 struct Settings {
     /// Maximum number of connections that run statements [default: 40]
@@ -139,13 +142,14 @@ async fn add(client: &Client, args: &AddArgs) -> Outcome {
     let ca = args.ca_file.as_ref().map(read_pem).transpose()?;
     let mut body =
         json!({ "name": args.name, "url": url, "ca": ca, "roles": args.roles, "replace": args.replace });
+    // Members of 0.8.0 refuse the field.
+    if args.subscribers_ready {
+        body["subscribers_ready"] = true.into();
+    }
     if let (Some(chain), Some(key)) = (&args.client_cert_file, &args.client_key_file) {
         body["client_certificate"] = format!("{}\n{}", read_pem(chain)?, read_pem(key)?).into();
     }
-    // Members of cluster version 1 refuse the field.
-    if args.settings != Settings::default() {
-        body["settings"] = json!(args.settings);
-    }
+    body["settings"] = json!(args.settings);
     let added: Value = client.api_send(Method::POST, PATH, &body).await?;
     items(&added["warnings"]).iter().map(text).for_each(output::warning);
     confirm(client, added.clone(), format_args!("resource {} is {}", args.name, text(&added["url"])))

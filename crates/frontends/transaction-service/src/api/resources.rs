@@ -9,7 +9,7 @@ use http::StatusCode;
 use schemars::JsonSchema;
 use secret::{Secret, SecretUrl};
 use serde::{Deserialize, Serialize};
-use service_kit::{ApiError, Feature, Identity, ops};
+use service_kit::{ApiError, Identity, ops};
 use transaction_contract::address::{Kind, SslMode};
 use transaction_contract::operation::Target;
 use transaction_contract::participant::{BranchError, ErrorKind, Participant, within_timeout};
@@ -48,6 +48,9 @@ pub struct Add {
     /// Changes the URL of a resource that exists, and keeps its roles, settings and certificates.
     #[serde(default)]
     replace: bool,
+    /// Creates the marker table although a publication covers all tables. Its subscribers must have that table.
+    #[serde(default)]
+    subscribers_ready: bool,
     settings: Option<SettingsChange>,
 }
 
@@ -91,16 +94,12 @@ pub struct Role {
 
 pub async fn add(term: &Arc<Term>, identity: &Identity, call: &Call) -> Result<Reply, ApiError> {
     identity.require(&[Need::Root])?;
-    let Add { name, url, ca, client_certificate, roles, replace, settings } = call.json().await?;
+    let Add { name, url, ca, client_certificate, roles, replace, subscribers_ready, settings } =
+        call.json().await?;
     check_name("a resource name", &name).map_err(ApiError::invalid)?;
     roles.iter().try_for_each(|role| check_role(role))?;
-    let mut resource = Resource {
-        url,
-        ca,
-        client_certificate,
-        settings: term.is_extended().then_some(Settings::DEFAULT),
-        ..Resource::default()
-    };
+    let mut resource =
+        Resource { url, ca, client_certificate, settings: Some(Settings::DEFAULT), ..Resource::default() };
     let old = term.store.get(rows::resource(&name)).await?;
     if let Some(old) = &old {
         if !replace {
@@ -112,12 +111,14 @@ pub async fn add(term: &Arc<Term>, identity: &Identity, call: &Call) -> Result<R
     } else {
         term.store.admit(rows::RESOURCES.as_bytes(), b"")?;
     }
-    configure(term, &mut resource, settings.unwrap_or_default())?;
+    configure(&mut resource, settings.unwrap_or_default())?;
     let participant = resource.participant(&term.host).map_err(unusable)?;
-    let mut checked = within_timeout(participant.check()).await.map_err(unusable)?;
-    if checked.is_mysql {
-        term.require_extended("MySQL")?;
+    if !subscribers_ready
+        && let Some(harm) = within_timeout(participant.harm_to_subscribers()).await.map_err(unusable)?
+    {
+        return Err(ApiError::conflict(harm));
     }
+    let mut checked = within_timeout(participant.check()).await.map_err(unusable)?;
     (resource.is_mysql, resource.has_markers) = (checked.is_mysql, checked.has_markers);
     if checked.may_prepare {
         // The first participant did not know whether branches write markers.
@@ -139,34 +140,19 @@ pub async fn add(term: &Arc<Term>, identity: &Identity, call: &Call) -> Result<R
     Ok(Reply::ok(&View { warnings: Some(checked.warnings), ..view }))
 }
 
-fn configure(term: &Term, resource: &mut Resource, change: SettingsChange) -> Result<(), ApiError> {
+fn configure(resource: &mut Resource, change: SettingsChange) -> Result<(), ApiError> {
     let address = resource.address().map_err(unusable)?;
-    if address.is_extended {
-        term.require_extended("a URL in this form")?;
-    }
-    // A leader of 0.7.0 could not read the URL, and would leave the resource's branches prepared.
-    if address.needs_version_7 && !term.host.has(Feature::KeyedCommits) {
-        return Err(ApiError::conflict(
-            "require_auth, sslcertmode and the protocol versions need cluster version 7; run `althing upgrade finalize`",
+    if resource.client_certificate.is_some()
+        && (address.kind == Kind::Http || address.ssl_mode() < SslMode::Require)
+    {
+        return Err(ApiError::invalid(
+            "a client certificate needs a database's URL with sslmode=require or stricter",
         ));
-    }
-    if resource.client_certificate.is_some() {
-        if address.kind == Kind::Http || address.ssl_mode() < SslMode::Require {
-            return Err(ApiError::invalid(
-                "a client certificate needs a database's URL with sslmode=require or stricter",
-            ));
-        }
-        if !term.host.has(Feature::OwnedTransactions) {
-            return Err(ApiError::conflict(
-                "a client certificate needs cluster version 3; run `althing upgrade finalize`",
-            ));
-        }
     }
     if change != SettingsChange::default() {
         if address.kind == Kind::Http {
             return Err(ApiError::invalid("only a database has settings"));
         }
-        term.require_extended("a database's setting")?;
         resource.settings = Some(resource.settings().changed(change).map_err(ApiError::invalid)?);
     }
     Ok(())

@@ -131,7 +131,7 @@ impl Leader {
             }
         }
         if !sweep.settled.is_empty() {
-            let watermark = self.resource(database).sweeper.advance(disk.newest_end(), true);
+            let watermark = self.resource(database).sweeper.advance(disk.newest_end());
             sweep.watermark = Some((disk.origin, watermark));
             sweep.old_watermarks = rows.watermarks.into_iter().map(|old| (disk.origin, old)).collect();
         }

@@ -46,10 +46,7 @@ pub struct MysqlBranch {
 impl MysqlBranch {
     pub fn new(pooled: Pooled<Connection>, start: &BranchStart) -> MysqlBranch {
         let xid = start.xid.clone();
-        let token = match pooled.endpoint().is_audited() {
-            true => xid.qualifier(),
-            false => format!("althing-{:016x}", rand::random::<u64>()),
-        };
+        let token = xid.qualifier();
         let setting = pooled.connection.flavor.idle_timeout();
         let seconds = idle_seconds_max(start);
         // The server's own time-out is only ever lowered. 0 means none.

@@ -1,7 +1,7 @@
 //! Where MySQL and MariaDB differ.
 
 /// The mode in which MariaDB replays a binary log. It needs no privilege.
-pub const DETACH: &str = "pseudo_slave_mode = 1";
+pub const DETACH: &str = "pseudo_slave_mode";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flavor {
@@ -31,7 +31,7 @@ impl Flavor {
 
     /// Prepares a branch and detaches it from its connection, so that another can finish it. MySQL does that by default.
     pub fn prepare_and_detach(self, name: &str) -> String {
-        self.pick(format!("SET STATEMENT {DETACH} FOR XA PREPARE {name}"), format!("XA PREPARE {name}"))
+        self.pick(format!("SET STATEMENT {DETACH} = 1 FOR XA PREPARE {name}"), format!("XA PREPARE {name}"))
     }
 
     fn pick<T>(self, mariadb: T, mysql: T) -> T {

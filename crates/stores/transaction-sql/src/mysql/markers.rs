@@ -15,7 +15,7 @@ use crate::pool::Pooled;
 const CREATE: &str =
     "CREATE TABLE IF NOT EXISTS althing_branches (xid VARBINARY(130) PRIMARY KEY) ENGINE = InnoDB";
 /// An SQL expression that names the server, in digits, letters and slashes.
-pub const SERVER: &str = "CONCAT_WS('/', @@server_id, HEX(@@hostname), @@port)";
+const SERVER: &str = "CONCAT_WS('/', @@server_id, HEX(@@hostname), @@port)";
 const NO_SUCH_TABLE: u16 = 1146;
 const ROWS_PER_STATEMENT: usize = 500;
 
@@ -42,6 +42,12 @@ pub async fn install(conn: &mut Conn) -> Result<(), BranchError> {
         let advice = format!("run {CREATE}, and grant the user SELECT, INSERT and DELETE on it");
         BranchError::new(ErrorKind::Invalid, format_args!("cannot use the marker table: {cause}; {advice}"))
     })
+}
+
+/// An SQL condition that holds on the server with this value of `SERVER`. Every branch runs it, so it calls no function.
+pub fn condition_for(server: &str) -> Option<String> {
+    let [id, host_hex, port] = server.split('/').collect::<Vec<_>>()[..] else { return None };
+    Some(format!("@@server_id = {id} AND @@port = {port} AND @@hostname = X'{host_hex}'"))
 }
 
 /// It names the database, since an application's connection may have selected another.

@@ -133,7 +133,8 @@ impl Mysql {
         let mut pooled = self.pools.recovery.get().await?;
         let server = pooled.server().await?;
         pooled.release();
-        Ok(format!("{} = '{server}'", markers::SERVER))
+        markers::condition_for(&server)
+            .ok_or_else(|| BranchError::unavailable("the server does not name itself"))
     }
 
     async fn ask_flavor(&self) -> Result<Flavor, BranchError> {

@@ -52,11 +52,11 @@ pub fn enter_statements(flavor: Flavor, xid: &Xid, start: &str, is_right_server:
     }
 }
 
-/// The statements that prepare the branch `name`, and leave it.
+/// The statements that prepare the branch `name`, and leave it. MariaDB's setting is 1, whatever the calls return.
 pub fn prepare_statements(flavor: Flavor, xid: &Xid, name: &str) -> Vec<String> {
     match flavor {
         Flavor::Mariadb => vec![format!(
-            "SET STATEMENT {DETACH}, lc_messages = IF(CONCAT_WS('', {}) IS NULL, NULL, @@lc_messages) FOR XA PREPARE {name}",
+            "SET STATEMENT {DETACH} = LENGTH(CONCAT_WS('', {})) < 9 FOR XA PREPARE {name}",
             leave_calls(xid)
         )],
         Flavor::Mysql => vec![flavor.prepare_and_detach(name), leave_statement(xid)],
@@ -67,9 +67,13 @@ pub fn leave_statement(xid: &Xid) -> String {
     format!("DO {}", leave_calls(xid))
 }
 
+/// A gate that is free once `session` is released need not be passed: a coordinator that takes it later finds no holder.
 fn leave_calls(xid: &Xid) -> String {
     let Locks { session, gate } = Locks::of(xid);
-    format!("RELEASE_LOCK({session}), GET_LOCK({gate}, {}), RELEASE_LOCK({gate})", CALL_TIMEOUT.as_secs())
+    format!(
+        "RELEASE_LOCK({session}), IS_FREE_LOCK({gate}) OR GET_LOCK({gate}, {}) + RELEASE_LOCK({gate})",
+        CALL_TIMEOUT.as_secs()
+    )
 }
 
 pub async fn standing(connection: &mut Connection, xid: &Xid) -> Result<Standing, BranchError> {

@@ -169,7 +169,6 @@ impl PostgresBranch {
     /// `PREPARE TRANSACTION` and `COMMIT` raise no error in a failed transaction or outside one. The query before them fails in the
     /// first case, and returns another id in the second.
     async fn seal(&mut self, then: &str) -> Result<(), BranchError> {
-        let has_position = self.pooled.endpoint().is_audited() && !self.has_markers;
         let (mark, is_marked) = match self.has_markers {
             true => (
                 markers::mark_statements(&self.xid, &self.key_rows, "true").join("; "),
@@ -186,7 +185,7 @@ impl PostgresBranch {
             receipt.has_marker = read_only == "off";
             return Ok(());
         }
-        let position = if has_position { *position } else { "NULL" };
+        let position = if self.has_markers { "NULL" } else { *position };
         let sql = format!(
             "{begin}{AS_LOGIN_USER}; {mark}; SELECT pg_current_xact_id(), {incarnation}, {position}, {is_marked}; {then}"
         );

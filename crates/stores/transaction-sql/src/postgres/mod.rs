@@ -9,6 +9,7 @@ mod handshake;
 mod markers;
 mod receipt;
 mod recovery;
+mod schema;
 mod sessions;
 mod setup;
 mod speculation;
@@ -44,6 +45,9 @@ use super::{Endpoint, Sweeper, statement};
 
 /// The first version with `pg_xact_status`, as `server_version_num` has it.
 const VERSION_MIN: u32 = 130_000;
+
+/// The `max_prepared_transactions` that warnings advise. It leaves room for applications' own connections beside the default pool.
+const ADVISED_SLOTS: u32 = 100;
 
 /// Holds an enlisted branch's name, for as long as the transaction lasts that its `begin` statements began.
 const BRANCH_SETTING: &str = "althing.branch";
@@ -95,15 +99,10 @@ impl Postgres {
             return refuse("PostgreSQL 13 or later is needed");
         }
         let (mut warnings, pool_size) = (Vec::new(), self.pools.endpoint.settings.pool_size);
-        if slots == 0 {
-            warnings.push(format!(
-                "max_prepared_transactions is 0, so {LONE_BRANCHES_ONLY}; run ALTER SYSTEM SET max_prepared_transactions = 100 \
-                 and restart PostgreSQL"
-            ));
-        } else if slots < pool_size {
-            warnings.push(format!(
-                "max_prepared_transactions is {slots}, so transactions may abort under load; raise it to {pool_size} or more"
-            ));
+        if slots < pool_size {
+            let effect = if slots == 0 { LONE_BRANCHES_ONLY } else { "transactions may abort under load" };
+            let advice = setup::advice_on_slots(&mut pooled.connection, pool_size.max(ADVISED_SLOTS)).await?;
+            warnings.push(format!("max_prepared_transactions is {slots}, so {effect}; {advice}"));
         }
         warnings.extend(setup::roles_out_of_reach(&mut pooled.connection).await?);
         if fsync == 0 {
@@ -116,13 +115,17 @@ impl Postgres {
                  or statements that wait for a prepared branch can keep its commit waiting"
             ));
         }
-        let mut has_markers = self.pools.endpoint.allows_markers();
-        if has_markers && let Some(refusal) = markers::install(&mut pooled.connection.wire).await? {
-            has_markers = false;
+        let wire = &mut pooled.connection.wire;
+        let refusal = schema::install(wire).await?;
+        let has_markers = refusal.is_none();
+        if let Some(refusal) = refusal {
             warnings.push(format!(
                 "the table althing.branches cannot be used, so a commit that a failover loses can go unnoticed: {refusal}; grant the user \
                  CREATE on the database, or SELECT, INSERT and DELETE on that table, and repeat this with --replace"
             ));
+        } else {
+            schema::complete(wire).await?;
+            warnings.extend(schema::rehearse_as_applications(wire).await?);
         }
         if !has_markers && pooled.connection.position == "NULL" {
             warnings.push(
@@ -139,15 +142,17 @@ impl Postgres {
         recovery::prepared(&mut pooled.connection, self.has_markers).await.inspect(|_| pooled.release())
     }
 
-    /// A physical copy has the same system identifier, but has started at another time.
-    async fn is_this_server(&self) -> Result<String, BranchError> {
-        let started = "(extract(epoch FROM pg_postmaster_start_time()) * 1000000)::int8";
+    /// When the server started, in a form that every session reads alike. A physical copy has the same system identifier, but has
+    /// started at another time.
+    async fn start_time(&self) -> Result<String, BranchError> {
+        let started =
+            r#"to_char(pg_postmaster_start_time() AT TIME ZONE 'UTC', 'YYYY-MM-DD HH24:MI:SS.US"+00"')"#;
         let mut pooled = self.pools.recovery.get().await?;
         let sql = format!("SELECT {started}, {}", pooled.connection.incarnation);
-        let [microseconds, incarnation] = pooled.connection.wire.row(&sql).await?;
+        let [started, incarnation] = pooled.connection.wire.row(&sql).await?;
         pooled.release();
         *lock(&self.incarnation) = incarnation;
-        Ok(format!("{started} = {microseconds}"))
+        Ok(started)
     }
 
     /// It asks each server once, since a standby that takes over may lack them.
@@ -157,7 +162,7 @@ impl Postgres {
             return Ok(*has_functions);
         }
         let mut pooled = self.pools.recovery.get().await?;
-        let has_functions = markers::install_functions(&mut pooled.connection.wire).await?;
+        let has_functions = schema::complete(&mut pooled.connection.wire).await?;
         pooled.release();
         *known = Some((server.to_owned(), has_functions));
         Ok(has_functions)
@@ -197,6 +202,14 @@ impl Postgres {
 }
 
 impl Participant for Postgres {
+    fn harm_to_subscribers(&self) -> Answer<'_, Option<String>> {
+        Box::pin(async move {
+            self.pools.endpoint.check_hosts().await?;
+            let mut pooled = self.pools.recovery.get().await?;
+            schema::harm_to_subscribers(&mut pooled.connection.wire).await.inspect(|_| pooled.release())
+        })
+    }
+
     fn check(&self) -> Answer<'_, Checked> {
         Box::pin(self.check_settings())
     }
@@ -284,7 +297,7 @@ fn separate_statements(start: &BranchStart, can_finish: &str, has_markers: bool)
         true => statements.extend(markers::mark_statements(&start.xid, &start.key_rows, &can_finish)),
         false => statements.push(format!(
             "DO $althing$ BEGIN IF NOT ({can_finish}) THEN RAISE '{}'; END IF; END $althing$",
-            markers::CANNOT_FINISH
+            schema::CANNOT_FINISH
         )),
     }
     statements
@@ -297,29 +310,34 @@ impl Enlistable for Postgres {
             let setup = self.setup().await?;
             let server = self.current_server().await;
             let is_short = match &server {
-                Some(server) if start.is_voting && self.has_markers => self.has_functions(server).await?,
+                Some(server) if self.has_markers => self.has_functions(server).await? && start.is_voting,
                 _ => false,
             };
             let marks_session = !self.pools.endpoint.settings.leave_sessions;
-            let mut can_finish = format!("{} AND {}", setup.can_finish, server.as_deref().unwrap_or("true"));
             let mut begin = vec!["BEGIN".to_owned()];
             let mut rollback = Vec::new();
-            // `settle` can tell the transaction by the session's marks, if it has both.
+            // `vote` can tell the transaction by the session's marks, if it has both.
             if !(is_short && marks_session && setup.has_witness) {
                 begin.push(format!("SET LOCAL {BRANCH_SETTING} = '{xid}'"));
             }
             if marks_session {
                 begin.extend(sessions::mark_statements(start, &setup));
-                can_finish = format!("{} AND {can_finish}", sessions::take_gate(xid));
                 rollback.extend(sessions::leave_statements(xid));
             }
             rollback.push("ROLLBACK".to_owned());
-            let (check, mut prepare) = match is_short {
-                true => (Vec::new(), vec![markers::seal_statement(xid, &start.key_rows, &can_finish)]),
-                false => (
-                    vec![format!("SELECT {}", if_unbroken(&is_marked(xid), "true"))],
-                    separate_statements(start, &can_finish, self.has_markers),
-                ),
+            let (check, mut prepare) = match &server {
+                Some(started) if is_short => {
+                    (Vec::new(), vec![markers::vote_statement(xid, &start.key_rows, &setup, started)])
+                }
+                _ => {
+                    let mut conditions = Vec::from_iter(marks_session.then(|| sessions::take_gate(xid)));
+                    conditions.push(setup.can_finish());
+                    conditions.extend(
+                        server.iter().map(|started| format!("pg_postmaster_start_time() = '{started}'")),
+                    );
+                    let check = format!("SELECT {}", if_unbroken(&is_marked(xid), "true"));
+                    (vec![check], separate_statements(start, &conditions.join(" AND "), self.has_markers))
+                }
             };
             prepare.push(format!("PREPARE TRANSACTION '{xid}'"));
             Ok(Script { kind: Kind::Postgresql, begin, check, prepare, rollback, server })
@@ -327,7 +345,7 @@ impl Enlistable for Postgres {
     }
 
     fn current_server(&self) -> BoxFuture<'_, Option<String>> {
-        Box::pin(self.server_check.condition(self.is_this_server()))
+        Box::pin(self.server_check.condition(self.start_time()))
     }
 
     fn receipt_in(&self, xid: &Xid, vote: &str) -> Option<String> {

@@ -87,6 +87,7 @@ pub async fn end(wire: &mut Wire, xid: &Xid) -> Result<(), BranchError> {
     Ok(())
 }
 
+/// `althing.vote` computes the same number.
 fn gate(xid: &Xid) -> String {
     format!("hashtextextended('{}', 0)", xid.qualifier())
 }

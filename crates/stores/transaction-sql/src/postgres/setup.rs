@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
-use transaction_contract::participant::BranchError;
+use transaction_contract::participant::{BranchError, ErrorKind};
 
 use super::connection::Connection;
 use super::timeouts::{IDLE_TIMEOUT, milliseconds_of};
@@ -25,8 +25,12 @@ const VALID_FOR: Duration = Duration::from_secs(1);
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
 pub struct Setup {
-    /// An SQL condition that keeps an application from preparing a branch that would hold its locks for good.
-    pub can_finish: String,
+    /// The database's name, as an SQL literal.
+    pub database: String,
+    /// The resource's user, likewise.
+    pub user: String,
+    /// The right that this user needs to a branch's role, likewise. `None` behind a pooler, where it must be that role.
+    pub role_right: Option<String>,
     /// Whether every user may lock [`WITNESS`], and could whenever this was read.
     pub has_witness: bool,
     /// The `idle_in_transaction_session_timeout` of our own sessions; 0 for none. An application's cannot be read in its branch, since
@@ -51,17 +55,43 @@ impl Setup {
             milliseconds_of("statement_timeout")
         );
         let [database, user, superuser, witness, idle, statement, right] = connection.wire.row(&sql).await?;
-        let is_own_role = match connection.is_behind_pooler && superuser != "on" {
-            true => format!("current_user = {user}"),
-            false => format!("pg_has_role({user}, current_user, '{right}')"),
-        };
+        let can_set_role = !connection.is_behind_pooler || superuser == "on";
         Ok(Setup {
-            can_finish: format!("current_database() = {database} AND {is_own_role}"),
+            database,
+            user,
+            role_right: can_set_role.then(|| format!("'{right}'")),
             has_witness: witness == "t",
             idle_timeout_ms: idle.parse().unwrap_or(0),
             pooled_statement_timeout_ms: statement.parse().ok().filter(|_| connection.is_behind_pooler),
         })
     }
+
+    /// An SQL condition that keeps an application from preparing a branch that would hold its locks for good.
+    pub fn can_finish(&self) -> String {
+        let Setup { database, user, .. } = self;
+        match &self.role_right {
+            Some(right) => {
+                format!("current_database() = {database} AND pg_has_role({user}, current_user, {right})")
+            }
+            None => format!("current_database() = {database} AND current_user = {user}"),
+        }
+    }
+}
+
+/// How to raise `max_prepared_transactions`. A standby whose value is lower than the primary's stops replaying.
+pub async fn advice_on_slots(connection: &mut Connection, slots: u32) -> Result<String, BranchError> {
+    let sql = "SELECT count(*) FROM pg_stat_replication WHERE pid NOT IN \
+               (SELECT active_pid FROM pg_replication_slots WHERE slot_type = 'logical' AND active)";
+    // A standby that is down or reads the archive does not show, and a hosted server may hide them all.
+    let standbys = match connection.wire.row::<1>(sql).await {
+        Ok([count]) if count != "0" => format!("its standbys ({count} connected)"),
+        Err(error) if error.kind != ErrorKind::Rejected => return Err(error),
+        _ => "any standby".to_owned(),
+    };
+    Ok(format!(
+        "run ALTER SYSTEM SET max_prepared_transactions = {slots} and restart PostgreSQL, first on {standbys} and then on the primary, \
+         since a standby with a lower value stops replaying"
+    ))
 }
 
 /// A warning if the user is a member of login roles that it cannot become. Their applications could not prepare a branch.

@@ -247,16 +247,12 @@ impl Ledger for AllSettled {
         self.epoch
     }
 
-    fn keeps_markers(&self) -> bool {
+    fn rows_to_keep(&self, _: &[Xid]) -> Vec<String> {
         unreachable!("a keyspace has no markers")
     }
 
     fn expired(&self, _: Vec<Kept>) -> Vec<Kept> {
         unreachable!("a keyspace has no markers")
-    }
-
-    fn has_positions(&self) -> bool {
-        unreachable!("a keyspace needs no audit")
     }
 
     fn newest_end(&self) -> Result<transaction_recovery::End, BranchError> {
