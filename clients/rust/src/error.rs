@@ -97,6 +97,13 @@ pub enum Error {
         /// Why there is no answer.
         source: Cause,
     },
+    /// The transaction is so old that the cluster no longer knows how it ended. It may have committed, and asking again does not help.
+    #[error("the outcome of transaction {id} is forgotten")]
+    #[non_exhaustive]
+    OutcomeForgotten {
+        /// The transaction.
+        id: String,
+    },
     /// A transaction with this [id](crate::Begin::id) has committed before. Nothing of the new one takes effect.
     #[error("{id} has committed already")]
     #[non_exhaustive]

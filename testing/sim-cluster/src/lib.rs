@@ -31,6 +31,7 @@ mod mild;
 mod mirror;
 mod mix;
 mod narrow;
+mod old_ids;
 mod outages;
 mod outside;
 mod processes;

@@ -37,7 +37,7 @@ use crate::site::Site;
 use crate::sql::Application;
 use crate::sql::hangs::{self, Payouts};
 use crate::system_quota::SystemQuota;
-use crate::{consul_nodes, mild, outages, outside, races, round_trips, wrong_clock};
+use crate::{consul_nodes, mild, old_ids, outages, outside, races, round_trips, wrong_clock};
 
 /// The service whose keyspace has no files.
 pub const MEMORY_ONLY: &str = "memory-only";
@@ -164,6 +164,8 @@ const EXTRAS: &[Service] = &[
         .excluding(&[Feature::Archive, Feature::Bucket, Feature::Restore, Feature::Disks]),
     service!(crate::traces::SERVICE, 8, Locks).afterwards(crate::traces::check),
     service!(SYSTEM_QUOTA, 50, |cluster| SystemQuota::new(cluster)?).in_system(),
+    // Only if it is named, since its short retention allows no other workload in `system`. These features can lose commits.
+    service!(old_ids::SERVICE, 0, old_ids::OldIds).in_system().excluding(&[Feature::Restore, Feature::Disks]),
     service!(NODE_NAMES, 8, |cluster| Inserts(NodeNames(cluster.addresses("default")))).in_system(),
     service!("memcached-tickets", 12, Tickets(Items)).on("memcached", None),
     service!("zookeeper-tickets", 12, Tickets(Znodes("zookeeper"))).on("zookeeper", None),
@@ -278,7 +280,9 @@ impl Service {
             same_kinds.iter().any(|kind| kind.contains(&self.name) && kind.contains(&other.name));
         // A power cut of all members empties a memory-only keyspace.
         let empties = self.name == wrong_clock::SERVICE && other.name == MEMORY_ONLY;
-        !is_same_kind && !empties && (self.name != SYSTEM_QUOTA || !other.uses_system)
+        !is_same_kind
+            && !empties
+            && (![SYSTEM_QUOTA, old_ids::SERVICE].contains(&self.name) || !other.uses_system)
     }
 }
 

@@ -62,7 +62,6 @@ impl Begin {
         Begin { fingerprint: Some(hex), ..self }
     }
 
-    /// These inputs are in the query, which earlier releases ignore.
     fn path(&self) -> String {
         let mut path = "transactions/begin?votes".to_owned();
         let offers = self.client.recent_resources().offers();
@@ -84,7 +83,7 @@ impl Begin {
             // A healthy member is silent while it waits for another attempt.
             begin.timing = Timing::Within(ANSWER_TIMEOUT);
         }
-        let Begun { id, offered, extended } =
+        let Begun { id, offered } =
             client.call(&begin).await.map_err(|failure| match (&own_id, failure) {
                 // An earlier transaction with this id may have committed.
                 (Some(id), Failure::Unanswered(error @ Error::Unavailable { .. })) => {
@@ -96,7 +95,7 @@ impl Begin {
         let mut steps = Steps::new(client, id, String::new(), Instant::now() + timeout);
         steps.own_id = own_id;
         steps.offers = offered;
-        Ok(Transaction { is_extended: extended, ..Transaction::new(steps) })
+        Ok(Transaction::new(steps))
     }
 }
 
@@ -147,8 +146,6 @@ pub struct Transaction {
     pub(super) abort: Cleanup,
     /// What the commit stores for a repetition.
     pub(super) result: Option<Value>,
-    /// Whether the cluster takes results, votes and unused offers. Version 7 does.
-    is_extended: bool,
     _heartbeat: Option<Heartbeat>,
     /// Of the messages that have been sent.
     message_ids: Vec<String>,
@@ -208,7 +205,7 @@ impl Transaction {
     ///
     /// # Errors
     /// [`Error::LockLost`] if the lock is lost already; a later loss aborts the commit with a [conflict](crate::AbortKind::Conflict).
-    /// [`Error::Refused`] below cluster version 5. Otherwise as for [`get`](Self::get).
+    /// Otherwise as for [`get`](Self::get).
     pub async fn guard(&mut self, lock: &Lock) -> Result<()> {
         self.read(json!({"keyspace": lock.keyspace(), "guard": lock.name(), "fence": lock.fence()}))
             .await
@@ -229,12 +226,9 @@ impl Transaction {
         let votes = self.prepare().await?;
         let Steps { client, id, .. } = &self.steps;
         client.recent_resources().add(used);
-        let mut body = json!({});
-        if self.is_extended {
-            body = json!({"votes": votes, "unused": self.steps.unused()});
-            if let Some(result) = self.result.take() {
-                body["result"] = result;
-            }
+        let mut body = json!({"votes": votes, "unused": self.steps.unused()});
+        if let Some(result) = self.result.take() {
+            body["result"] = result;
         }
         let answer = client.call::<Summary>(&outcome::step(id, "commit", &body)).await;
         // Even a refusal may follow a try that went through.
@@ -266,7 +260,6 @@ impl Transaction {
             branches: Vec::new(),
             savepoint_depth: 0,
             result: None,
-            is_extended: false,
             message_ids: Vec::new(),
         }
     }
@@ -324,8 +317,6 @@ struct Begun {
     id: String,
     #[serde(default)]
     offered: Vec<Script>,
-    #[serde(default)]
-    extended: bool,
 }
 
 #[derive(Deserialize)]

@@ -15,7 +15,7 @@ pub enum Outcome {
     Committed,
     /// None of it does.
     Aborted,
-    /// It aborted, unless it is older than the cluster's `--transaction-retention` (by default an hour) or is another user's.
+    /// It aborted or never began, unless it is another user's, or the id is your own and older than the cluster's `--id-retention`.
     NotFound,
 }
 
@@ -38,11 +38,15 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::OutcomeUnknown`] if the cluster still does not tell, so ask again later.
+    /// [`Error::OutcomeForgotten`] if the id is too old to tell.
     /// [`Error::Invalid`] for a malformed id, or [`Error::HeuristicDamage`].
     pub async fn resolve(&self, id: &str) -> Result<Outcome> {
         match shielded(settle(self.clone(), id.to_owned())).await {
             Ok(summary) => summary.outcome(),
             Err(Failure::Refused(refusal)) if is_not_found(id, &refusal) => Ok(Outcome::NotFound),
+            Err(Failure::Refused(refusal)) if refusal.code == "forgotten" => {
+                Err(Error::OutcomeForgotten { id: id.to_owned() })
+            }
             Err(Failure::Refused(refusal)) if refusal.code == "invalid" => {
                 Err(Error::invalid("transaction id", refusal.message))
             }

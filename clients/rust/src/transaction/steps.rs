@@ -44,7 +44,6 @@ impl Steps {
         self.offers.iter().map(|it| it.xid.as_str()).collect()
     }
 
-    /// Earlier releases ignore the body of an abort.
     pub fn abort_request(&self) -> Request {
         let unused = self.unused();
         self.request("abort", &if unused.is_empty() { json!({}) } else { json!({"unused": unused}) })

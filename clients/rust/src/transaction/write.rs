@@ -78,22 +78,22 @@ impl Message {
         Message::new("list", key.into(), text.into())
     }
 
-    /// Like [`Message::topic`], for any bytes. It needs cluster version 6.
+    /// Like [`Message::topic`], for any bytes.
     pub fn topic_bytes(name: impl Into<String>, bytes: impl AsRef<[u8]>) -> Message {
         Message::of_bytes("topic", name.into(), bytes.as_ref())
     }
 
-    /// Like [`Message::stream`], for any bytes. It needs cluster version 6.
+    /// Like [`Message::stream`], for any bytes.
     pub fn stream_bytes(key: impl Into<String>, bytes: impl AsRef<[u8]>) -> Message {
         Message::of_bytes("stream", key.into(), bytes.as_ref())
     }
 
-    /// Like [`Message::list`], for any bytes. It needs cluster version 6.
+    /// Like [`Message::list`], for any bytes.
     pub fn list_bytes(key: impl Into<String>, bytes: impl AsRef<[u8]>) -> Message {
         Message::of_bytes("list", key.into(), bytes.as_ref())
     }
 
-    /// Sets a header for a topic's subscribers, or a further field of a stream's entry. It needs cluster version 6.
+    /// Sets a header for a topic's subscribers, or a further field of a stream's entry.
     ///
     /// The value must be printable ASCII. A reserved name, such as `Authorization`, fails the commit.
     pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Message {

@@ -3,7 +3,7 @@
 use etcd_machine::{Compare, Revision, TxnRequest};
 use serde::{Deserialize, Serialize};
 use service_kit::fork::{self, Fork};
-use service_kit::{ApiError, Feature, Host, Store, ops};
+use service_kit::{ApiError, Host, Store, ops};
 use sim_hooks::planted;
 use transaction_contract::xid::Attempt;
 use transaction_recovery::Progress;
@@ -28,7 +28,7 @@ pub struct Fence {
     /// Names the last fork.
     #[serde(skip_serializing_if = "Option::is_none")]
     restored: Option<String>,
-    /// Where the last epochs of this origin ended, the latest first. From cluster version 6.
+    /// Where the last epochs of this origin ended, the latest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<Progress>,
     /// The last fork, unless its row is unreadable or from before cluster version 5.
@@ -44,7 +44,7 @@ impl Fence {
         let row = store.get(rows::EPOCH).await?;
         let mut fence = Fence::first(host, store)?;
         match row.as_ref().map(rows::decode::<Fence>) {
-            Some(Ok(last)) => fence.follow(last, host, store),
+            Some(Ok(last)) => fence.follow(last, store),
             Some(Err(error)) => {
                 tracing::error!("{error}; earlier branches without a record are left to an operator");
                 fence.origin = rand::random();
@@ -114,7 +114,7 @@ impl Fence {
         })
     }
 
-    fn follow(&mut self, last: Fence, host: &Host, store: &Store) {
+    fn follow(&mut self, last: Fence, store: &Store) {
         let ended_at = last.progress();
         (self.epoch, self.former_origins) = (last.epoch + 1, last.former_origins);
         let has_forked = last.restored != self.restored;
@@ -122,9 +122,7 @@ impl Fence {
         // A switchover changes the cluster's id, and loses nothing.
         if (last.cluster == self.cluster || store.was_mirrored()) && !has_forked {
             self.origin = last.origin;
-            if host.has(Feature::HistoryIdentity) {
-                self.earlier = [ended_at].into_iter().chain(last.earlier).take(EARLIER_EPOCHS_MAX).collect();
-            }
+            self.earlier = [ended_at].into_iter().chain(last.earlier).take(EARLIER_EPOCHS_MAX).collect();
             return;
         }
         self.former_origins.push(last.origin);

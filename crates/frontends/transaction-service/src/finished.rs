@@ -1,54 +1,43 @@
-//! Finished transactions: listed newest first, and removed after the retention time.
+//! The records of finished transactions, listed newest first. `expiry` removes them.
 //!
-//! From cluster version 5, their records are in packs. An assigned id contains the time bucket of its pack. For a client's own
-//! id, a row points to the pack.
+//! They are in packs. An assigned id contains the time bucket of its pack. For a client's own id, a row points to the pack. A row from
+//! before cluster version 5 holds the record itself.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_machine::{KeyValue, RangeRequest, RequestOp, SortOrder, TxnRequest};
+use etcd_machine::{KeyValue, RangeRequest, RequestOp, SortOrder};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Store, cluster_time, ops};
-use sim_hooks::knob;
 use transaction_contract::xid::TransactionId;
-use transaction_recovery::{Clocks, End as EndedAt, Horizon};
+use transaction_recovery::End as EndedAt;
 use types::ColdSort;
 
-use crate::api::failover;
 use crate::pack::{Pack, time_bucket_of};
 use crate::record::Record;
 use crate::record_writer::End;
 use crate::rows;
-use crate::term::Term;
-
-knob! {
-    /// How often expired records are removed.
-    const EXPIRE_EVERY: Duration = Duration::from_secs(5), simulated: Duration::from_millis(200)..=Duration::from_millis(1000);
-    /// Index rows that the expiry reads at a time.
-    const INDEX_ROWS_PER_READ: i64 = 64, simulated: 1..=4;
-}
 
 /// The value of an index row.
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 #[serde(untagged)]
 enum IndexRow {
+    /// Only earlier releases wrote this form.
     Ids(Vec<TransactionId>),
-    /// From cluster version 3.
     Full(Listing),
 }
 
 /// What one batch has ended.
 #[derive(Default, Serialize, Deserialize)]
-struct Listing {
-    ids: Vec<TransactionId>,
+pub struct Listing {
+    pub ids: Vec<TransactionId>,
     /// The users whose own index has an entry for the same write.
     owners: Vec<String>,
     /// The time buckets that have a pack of that write.
     #[serde(rename = "slots", default, skip_serializing_if = "Vec::is_empty")]
     time_buckets: Vec<u64>,
-    /// The stems that point to one of `ids`. From cluster version 6.
+    /// The stems that point to one of `ids`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     stems: Vec<TransactionId>,
 }
@@ -101,10 +90,6 @@ pub fn add(ended: &[Ended<'_>], write: u64) -> Vec<RequestOp> {
         if let Some(owner) = &end.owner {
             by_owner.entry(owner).or_default().push(id);
         }
-        if !end.is_packed {
-            puts.push(ops::put(rows::ended(id), record.clone()));
-            continue;
-        }
         let time_bucket = time_bucket_of(*sequence);
         packs.entry(time_bucket).or_default().add(id, record.clone());
         if id.sequence() != Some(*sequence) {
@@ -122,14 +107,11 @@ pub fn add(ended: &[Ended<'_>], write: u64) -> Vec<RequestOp> {
     let stems: BTreeMap<_, _> = ended.iter().filter_map(|it| Some((it.end.stem.clone()?, it.id))).collect();
     puts.extend(stems.iter().map(|(stem, id)| ops::put(rows::ended(stem), rows::encode(id))));
     let ids = ended.iter().map(|ended| ended.id.clone()).collect();
-    let all = match by_owner.is_empty() && packs.is_empty() {
-        true => IndexRow::Ids(ids),
-        false => IndexRow::Full(Listing {
-            ids,
-            owners: by_owner.into_keys().map(str::to_owned).collect(),
-            time_buckets: packs.into_keys().collect(),
-            stems: stems.into_keys().collect(),
-        }),
+    let all = Listing {
+        ids,
+        owners: by_owner.into_keys().map(str::to_owned).collect(),
+        time_buckets: packs.into_keys().collect(),
+        stems: stems.into_keys().collect(),
     };
     puts.push(ops::put(format!("{}{entry}", rows::INDEX), rows::encode(&all)));
     puts
@@ -188,7 +170,7 @@ fn packs_of_write(store: &Store, entry: &str) -> Result<Vec<Pack>, ApiError> {
     Ok(packs)
 }
 
-fn read(index_row: &KeyValue) -> Result<Listing, ApiError> {
+pub fn read(index_row: &KeyValue) -> Result<Listing, ApiError> {
     Ok(match rows::decode(index_row)? {
         IndexRow::Ids(ids) => Listing { ids, ..Listing::default() },
         IndexRow::Full(listing) => listing,
@@ -211,85 +193,61 @@ fn newest_rows(store: &Store, limit: i64) -> Result<Vec<KeyValue>, ApiError> {
     Ok(store.range_local(&request)?.1.kvs)
 }
 
-fn end_of(index_row: &KeyValue) -> EndedAt {
+pub fn end_of(index_row: &KeyValue) -> EndedAt {
     let entry = String::from_utf8_lossy(&index_row.key[rows::INDEX.len()..]);
     let stamp_ms = entry.split('-').next().and_then(|stamp| stamp.parse().ok()).unwrap_or(0);
     EndedAt { position: index_row.mod_revision.cast_unsigned(), stamp_ms }
 }
 
-/// Never returns.
-pub async fn expire(term: &Term) {
-    let mut reported = BTreeSet::new();
-    // Requests that the last leader has left unanswered are followed up meanwhile, and must find their records.
-    tokio::time::sleep(failover::kept_for(term.retention)).await;
-    loop {
-        let removed =
-            remove_expired(&term.store, term.clocks(), term.retention, term.horizon(), &mut reported);
-        if let Err(error) = removed.await {
-            tracing::warn!("cannot remove expired transaction records: {error}");
-        }
-        tokio::time::sleep(EXPIRE_EVERY.get().min(term.retention)).await;
-    }
-}
-
-/// These writes bypass the record writer: they only delete, so they also work in a keyspace that is over its quota.
-///
-/// An unreadable index row stays, since nothing else names its records. It is logged unless its key is in `reported`.
-async fn remove_expired(
+/// The records of an index row that may have an id of their client's. Nothing is unpacked if all its ids are plain assigned ones.
+pub fn records_with_own_ids(
     store: &Store,
-    now: Clocks,
-    retention: Duration,
-    horizon: Horizon,
-    reported: &mut BTreeSet<Bytes>,
-) -> Result<(), ApiError> {
-    // The stamps only say where to look: at the old rows, and at those that a wrong clock has put into the future.
-    let key_at = |stamp_ms| Bytes::from(format!("{}{}", rows::INDEX, rows::index_entry(stamp_ms, 0)));
-    let all = RangeRequest { limit: INDEX_ROWS_PER_READ.get(), ..ops::prefix_range(rows::INDEX) };
-    let old_end = key_at(now.latest_ms.saturating_sub(retention.as_millis() as u64));
-    let future = RangeRequest { key: key_at(now.latest_ms + 1), ..all.clone() };
-    for mut request in [RangeRequest { range_end: old_end, ..all }, future] {
-        loop {
-            let (_, page) = store.range_local(&request)?;
-            for row in page.kvs.iter().filter(|row| horizon.has_expired(end_of(row))) {
-                match read(row) {
-                    Ok(listing) => drop(store.txn(removal(row, &listing)).await?),
-                    Err(error) if reported.insert(row.key.clone()) => {
-                        tracing::error!("{error}; the finished transactions that it lists do not expire");
-                    }
-                    Err(_) => {}
-                }
-            }
-            let Some(last) = page.kvs.last().filter(|_| page.more) else { break };
-            request.key = [&last.key[..], b"\0"].concat().into();
+    row: &KeyValue,
+    listing: &Listing,
+) -> Result<Vec<Record>, ApiError> {
+    let ids = Vec::from_iter(listing.ids.iter().filter(|id| id.stem().is_some() || id.sequence().is_none()));
+    if ids.is_empty() {
+        return Ok(Vec::new());
+    }
+    let packs = packs_of_write(store, &String::from_utf8_lossy(&row.key[rows::INDEX.len()..]))?;
+    let mut records = Vec::new();
+    for id in ids {
+        match packs.iter().find_map(|pack| pack.find(id).ok()?) {
+            Some(record) => records.push(record),
+            None => records.extend(find(store, id)?),
         }
     }
-    Ok(())
+    Ok(records)
 }
 
-/// Deletes an index row, and all rows of the transactions that it lists.
-fn removal(row: &KeyValue, Listing { ids, owners, time_buckets, stems }: &Listing) -> TxnRequest {
+/// The keys of an index row, and of all rows of the transactions that it lists.
+pub fn keys_of(row: &KeyValue, Listing { ids, owners, time_buckets, stems }: &Listing) -> Vec<String> {
     let entry = String::from_utf8_lossy(&row.key[rows::INDEX.len()..]);
-    let packs = time_buckets.iter().map(|time_bucket| rows::packs_of(*time_bucket) + &entry);
-    let own_rows = owners.iter().map(|owner| rows::index_of(owner) + &entry);
-    let deletes = ids.iter().chain(stems).map(rows::ended).chain(own_rows).chain(packs).map(ops::delete);
-    TxnRequest {
-        // Keeps a late copy of this write from deleting a new transaction with the same id.
-        compare: vec![ops::unchanged(row.key.clone(), row.mod_revision)],
-        success: deletes.chain([ops::delete(row.key.clone())]).collect(),
-        failure: Vec::new(),
-    }
+    let mut keys = vec![format!("{}{entry}", rows::INDEX)];
+    keys.extend(ids.iter().chain(stems).map(rows::ended));
+    keys.extend(owners.iter().map(|owner| rows::index_of(owner) + &entry));
+    keys.extend(time_buckets.iter().map(|time_bucket| rows::packs_of(*time_bucket) + &entry));
+    keys
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use service_kit::testing::TestCluster;
-    use transaction_recovery::{Bugs, Retention};
+    use transaction_contract::operation::Target;
+    use transaction_contract::xid::{Attempt, digest};
+    use transaction_recovery::Retention;
     use types::Rng;
 
     use super::*;
+    use crate::expiry::Expiry;
+    use crate::kept_ids;
     use crate::record::{BranchRecord, Event, State};
-    use transaction_contract::operation::Target;
-    use transaction_contract::xid::{Attempt, digest};
+    use crate::retention::{RetentionTimes, Stages};
+
+    const SECOND: Duration = Duration::from_secs(1);
+    const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 
     #[sim_test::test]
     async fn both_forms_are_found_listed_and_expired_and_the_last_end_counts() {
@@ -312,8 +270,28 @@ mod tests {
         store.write(vec![ops::put(pack.key, pack.value.slice(..40))]).await.unwrap();
         assert!(find(&store, &records[1].id).is_err(), "a missing record would mean abort");
 
-        expire_all(&store).await;
-        assert_eq!(store.list("coordinator/").await.unwrap().1, []);
+        expire(&store, SECOND).await;
+        assert_eq!(keys(&store).await, [rows::EXPIRED]);
+    }
+
+    #[sim_test::test]
+    async fn an_id_outlasts_a_record_of_either_form_and_an_unreadable_record_stays() {
+        let cluster = TestCluster::start().await;
+        let store = cluster.host.system().unwrap();
+        let records = transfers(3, true);
+        store.write(end(&records[2..], 1, true)).await.unwrap();
+        let pack = store.list("coordinator/v1/packs/").await.unwrap().1.pop().unwrap();
+        store.write(vec![ops::put(pack.key, pack.value.slice(..40))]).await.unwrap();
+        store.write(end(&records[..1], 2, false)).await.unwrap();
+        store.write(end(&records[1..2], 3, true)).await.unwrap();
+
+        expire(&store, WEEK).await;
+        for record in &records[..2] {
+            assert!(find(&store, &record.id).unwrap().is_none());
+            let kept = kept_ids::find(&store, None, &record.id).unwrap();
+            assert_eq!(rows::encode(&kept), rows::encode(record));
+        }
+        assert!(find(&store, &records[2].id).is_err(), "without its record, the id would run again");
     }
 
     #[sim_test::test]
@@ -328,42 +306,72 @@ mod tests {
         assert_eq!(visit_newest(&store, rows::INDEX, EndedAt::ZERO, 100, |_| listed += 1).unwrap(), 1);
         assert_eq!(listed, 2);
 
-        expire_all(&store).await;
-        let left = store.list("coordinator/").await.unwrap().1;
-        assert_eq!(Vec::from_iter(left.into_iter().map(|row| row.key)), [damaged]);
+        expire(&store, SECOND).await;
+        assert_eq!(keys(&store).await, [damaged]);
     }
 
     /// The figures of the manual's page on sizing. At 1,000 commits a second, a write ends 100.
     #[test]
     fn a_finished_transfer_keeps_little() {
         for (is_chosen, bytes_max) in [(false, 100), (true, 320)] {
-            let puts = end(&transfers(100, is_chosen), 1, true);
-            let charged = puts.iter().map(|put| match put {
-                RequestOp::Put(put) => 2 * put.key.len() + put.value.len() + 64,
-                _ => 0,
-            });
-            let each = charged.sum::<usize>() / 100;
+            let each = charged(&end(&transfers(100, is_chosen), 1, true)) / 100;
             assert!(each <= bytes_max, "{each} bytes");
         }
     }
 
-    /// The rows have stamps in the past, and one is in the future.
-    async fn expire_all(store: &Store) {
+    /// The same page's figures for ids. At 100 commits a second, a write keeps about 250.
+    #[sim_test::test]
+    async fn a_kept_id_takes_little() {
+        let cluster = TestCluster::start().await;
+        let store = cluster.host.system().unwrap();
+        let mut batch = kept_ids::Batch::default();
+        for record in transfers(250, true) {
+            batch.add(&store, record).unwrap();
+        }
+        let end = EndedAt { position: 100_000_000, stamp_ms: 1_790_000_000_000 };
+        let [id, with_record] =
+            [false, true].map(|keeps_results| charged(&batch.puts(end, keeps_results)) / 250);
+        assert!(id <= 210 && with_record - id <= 150, "{id} bytes, and {with_record} with the record");
+    }
+
+    /// What these writes count against the transactions' share of `system`.
+    fn charged(puts: &[RequestOp]) -> usize {
+        let bytes = |put: &RequestOp| match put {
+            RequestOp::Put(put) => 2 * put.key.len() + put.value.len() + 64,
+            _ => 0,
+        };
+        puts.iter().map(bytes).sum()
+    }
+
+    async fn keys(store: &Store) -> Vec<String> {
+        let (_, left) = store.list("coordinator/").await.unwrap();
+        left.iter().map(|row| String::from_utf8_lossy(&row.key).into_owned()).collect()
+    }
+
+    /// Lets all records expire, and keeps their ids for `ids`. The rows have stamps in the past, and one is in the future.
+    async fn expire(store: &Store, ids: Duration) {
         let future = format!("{}{}", rows::INDEX, rows::index_entry(2 * cluster_time::latest_ms(), 0));
         store.write(vec![ops::put(future, "[]")]).await.unwrap();
         let started = tokio::time::Instant::now();
-        let retention = Duration::from_secs(1);
+        let times = RetentionTimes { records: SECOND, ids };
         let position = store.revision().cast_unsigned();
-        let mut expiry = Retention::new(retention, rows::clocks(started), position, Bugs::default());
-        tokio::time::sleep(2 * retention).await;
+        let mut retention = Stages::<Retention>::new(times, rows::clocks(started), position);
+        tokio::time::sleep(2 * SECOND).await;
         let now = rows::clocks(started);
-        remove_expired(store, now, retention, expiry.horizon(now, position), &mut BTreeSet::new())
-            .await
-            .unwrap();
+        let expiry =
+            Expiry { store, now, times: times.stages(), horizons: retention.horizons(now, position) };
+        expiry.run(&mut BTreeSet::new()).await.unwrap();
     }
 
+    /// Unless `is_packed`, the rows are those of cluster version 2.
     fn end(records: &[Record], write: u64, is_packed: bool) -> Vec<RequestOp> {
-        let end = &End { owner: None, is_packed, stem: None };
+        if !is_packed {
+            let index = format!("{}{}", rows::INDEX, rows::index_entry(cluster_time::latest_ms(), write));
+            let ids = rows::encode(&Vec::from_iter(records.iter().map(|record| &record.id)));
+            let puts = records.iter().map(|record| ops::put(rows::ended(&record.id), rows::encode(record)));
+            return puts.chain([ops::put(index, ids)]).collect();
+        }
+        let end = &End { owner: None, stem: None };
         let ended = records.iter().map(|record| Ended {
             id: &record.id,
             sequence: record.attempt.sequence,

@@ -4,7 +4,7 @@
 //! which is a permission to the name `RESOURCE/ROLE` in the scope `resources`. No resource can have that name, so the marker alone allows
 //! nothing. It is deleted with the role, and a bound grant holds only while it is there.
 //!
-//! A grant may be older than its role, or than `Feature::BoundGrants`. It then holds by the name alone until the leader binds it.
+//! A grant may be older than its role, or be from a release that did not bind grants. It then holds by the name alone until the leader binds it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use etcd_machine::{
     ANONYMOUS_ROLE, AuthChange, AuthError, Command, Grant, KeyValue, KvError, Permission, PermissionKind,
     ROOT, Scope, TxnRequest, Verb,
 };
-use service_kit::{ApiError, DEFAULT, Feature, Host, StoreError, ops};
+use service_kit::{ApiError, DEFAULT, Host, StoreError, ops};
 
 use crate::participants::name_of;
 use crate::resource::Resource;
@@ -34,7 +34,7 @@ pub async fn grant(host: &Host, name: &str, resource: &mut Resource, role: &str)
     resource.roles.insert(role.to_owned());
     // These two are never replaced by another role of their name.
     let is_permanent = [ROOT, ANONYMOUS_ROLE].contains(&role);
-    if host.has(Feature::BoundGrants) && !is_permanent && set_marker(host, name, role, true).await? {
+    if !is_permanent && set_marker(host, name, role, true).await? {
         resource.bound.insert(role.to_owned());
     } else {
         resource.bound.remove(role);
@@ -66,9 +66,7 @@ pub fn holders(host: &Host, name: &str, resource: &Resource) -> Result<BTreeSet<
 /// Binds each grant once its role exists. Never returns.
 pub async fn bind_repeatedly(term: &Term) {
     loop {
-        if term.host.has(Feature::BoundGrants)
-            && let Err(error) = bind_all(term).await
-        {
+        if let Err(error) = bind_all(term).await {
             tracing::debug!("cannot bind the grants of resources to their roles: {error}");
         }
         tokio::time::sleep(LOOK_INTERVAL).await;

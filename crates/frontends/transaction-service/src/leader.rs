@@ -15,8 +15,9 @@ use crate::fence::Fence;
 use crate::metrics::Metrics;
 use crate::record::Record;
 use crate::record_writer::RecordWriter;
+use crate::retention::RetentionTimes;
 use crate::term::Term;
-use crate::{finished, grants, recovery, rows, transaction, twins};
+use crate::{expiry, grants, recovery, rows, transaction, twins};
 
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
@@ -28,7 +29,7 @@ const CLOSE_POLL: Duration = Duration::from_millis(10);
 pub struct Leader {
     pub host: Host,
     pub metrics: Arc<Metrics>,
-    pub retention: Duration,
+    pub retention: RetentionTimes,
     pub outlets: Outlets,
     pub started: Instant,
     term: watch::Sender<Option<Arc<Term>>>,
@@ -44,7 +45,7 @@ impl Drop for Withdraw<'_> {
 }
 
 impl Leader {
-    pub fn new(host: Host, retention: Duration, outlets: Outlets) -> Leader {
+    pub fn new(host: Host, retention: RetentionTimes, outlets: Outlets) -> Leader {
         Leader {
             host,
             metrics: Arc::default(),
@@ -111,7 +112,7 @@ impl Leader {
             () = close_before_hand_over(&term) => {}
             () = recovery::scan_repeatedly(&term) => {}
             () = grants::bind_repeatedly(&term) => {}
-            () = finished::expire(&term) => {}
+            () = expiry::expire(&term) => {}
         }
         Ok(())
     }

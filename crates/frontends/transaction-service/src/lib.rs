@@ -15,7 +15,7 @@
 //! - DurableAnswer  No client is told an outcome that is not durable.
 //! - Fenced         Once a leader has written its epoch, no earlier leader's record is written.
 //! - OwnHistory     A missing decision means abort only for transactions that began since the last fork.
-//! - CommitsOnce    Of the attempts at a client's own id, at most one commits: by the records, and without them by its key in each database.
+//! - CommitsOnce    Of the attempts at a client's own id, at most one commits: by its record, then by its row, and without both by its key in each database.
 //! - ReadsEndLast   A keyspace branch that has read keys commits only after every database and service has.
 //! - PublishedOnce  A message enters the outbox in the write that removes it from its committed transaction's record, and in no other.
 //! - CommitOrder    That write is the decision, so the messages of a destination are in the order of commits.
@@ -30,12 +30,13 @@ mod ancestry;
 mod api;
 mod decisions;
 mod evidence;
+mod expiry;
 mod fence;
 mod finished;
 mod gauges;
 mod grants;
-mod group_commit;
 mod in_doubt;
+mod kept_ids;
 mod keyspace;
 mod leader;
 mod ledger;
@@ -53,6 +54,7 @@ mod record_writer;
 mod recovery;
 mod rehearsal;
 mod resource;
+mod retention;
 mod routes;
 mod rows;
 mod service;
@@ -67,5 +69,6 @@ mod work;
 pub use transaction_outbox::{Outlets, RedisOutlet, stored_backlog};
 
 pub use decisions::{committed_branches, open_records};
+pub use retention::RetentionTimes;
 pub use routes::Coordinator;
 pub use work::WORK;

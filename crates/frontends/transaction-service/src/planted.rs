@@ -39,6 +39,8 @@ sim_hooks::bugs! {
     OwnIdCommitsTwice,
     /// A client's id is only in the coordinator's records, so it commits again once those are lost
     KeyIsNotWritten,
+    /// A client's id is forgotten together with its record, so a late repetition commits again
+    IdExpiresWithRecord,
     /// A second try aborts the first, although that one is not silent
     SecondTryNeverWaits,
     /// An application's vote counts although its database has failed over since

@@ -21,7 +21,7 @@ pub const HOLDS_READS: &str = "reads";
 /// Larger results are returned but not stored, so a late retry gets the outcome without them.
 const STORED_RESULTS_BYTES_MAX: usize = 4096;
 
-/// So are deeper ones, which a member of cluster version 1 could not parse.
+/// So are deeper ones, which could exceed the JSON parser's limit when the record is read.
 const STORED_RESULTS_DEPTH_MAX: usize = 100;
 
 /// Failures that are retried go on the timeline only while it is shorter than this.
@@ -63,9 +63,12 @@ pub struct Record {
     pub reason: Option<BranchError>,
     #[serde(skip_serializing_if = "is_not_stored")]
     pub results: Option<Vec<Json>>,
-    /// What its client has stored with the commit, for later tries under its id. From cluster version 7.
+    /// What its client has stored with the commit, for later tries under its id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub result: Option<Json>,
+    /// It had a result or results, which are no longer kept.
+    #[serde(skip)]
+    pub is_result_lost: bool,
     /// An operator wants the remaining branches to end against the decision.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_overridden: bool,
@@ -155,7 +158,7 @@ pub enum BranchState {
     Unknown,
     /// An operator said not to wait for it.
     Abandoned,
-    /// It was offered, and its client never began it. It is not shown. From cluster version 7.
+    /// It was offered, and its client never began it. It is not shown.
     #[schemars(skip)]
     Unused,
 }
@@ -188,6 +191,7 @@ impl Record {
             reason: None,
             results: None,
             result: None,
+            is_result_lost: false,
             is_overridden: false,
             is_forgotten: false,
             is_one_phase: false,

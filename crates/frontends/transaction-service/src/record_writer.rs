@@ -19,7 +19,6 @@ use transaction_outbox::{Published, Publisher};
 use types::assert_invariant;
 
 use crate::fence::Fence;
-use crate::group_commit::{self, ExpectedDecision, GroupCommit, Undecided};
 use crate::record::{Record, State};
 use crate::{finished, rows};
 
@@ -48,25 +47,20 @@ pub struct RecordWriter {
     /// As it was raised.
     fence: Fence,
     writes: mpsc::UnboundedSender<Write>,
-    undecided: Undecided,
 }
 
 /// What is written together with the end of a transaction.
 pub struct End {
     /// The digest of the user in whose index it is listed.
     pub owner: Option<String>,
-    /// Whether the cluster's version lets its record go into a pack.
-    pub is_packed: bool,
     /// The stem that it has used up by committing.
     pub stem: Option<TransactionId>,
 }
 
 struct Write {
     content: Content,
-    /// Until when it may wait for others.
+    /// Until when it may wait for a write that is due earlier.
     due: Instant,
-    /// Whether it waits even if no other write is expected.
-    is_deferred: bool,
     durable: oneshot::Sender<()>,
 }
 
@@ -90,11 +84,9 @@ struct RecordWrite {
 impl RecordWriter {
     pub fn new(store: Store, fence: Fence) -> (RecordWriter, WriteLoop) {
         let (writes, queue) = mpsc::unbounded_channel();
-        let undecided = Undecided::default();
-        let group = GroupCommit::new(undecided.clone());
         (
-            RecordWriter { fence: fence.clone(), writes, undecided },
-            WriteLoop { store, fence, queue, group, ready: Vec::new(), lazy: Vec::new(), lazy_due: None },
+            RecordWriter { fence: fence.clone(), writes },
+            WriteLoop { store, fence, queue, ready: Vec::new(), lazy: Vec::new(), lazy_due: None },
         )
     }
 
@@ -102,7 +94,7 @@ impl RecordWriter {
     /// epoch ends first, never.
     pub fn save(&self, record: &Record, messages: Vec<Message>) -> impl Future<Output = ()> + Send + use<> {
         self.check(record, &messages);
-        self.queue(Content::of(record, messages, None), group_commit::delay_for(record.age()))
+        self.send(Content::of(record, messages, None), Duration::ZERO)
     }
 
     /// The same for a transaction that has ended.
@@ -125,28 +117,23 @@ impl RecordWriter {
             "{} ends with damage that no operator has seen",
             record.id
         );
-        self.send(Content::of(record, messages, Some(end)), END_DELAY.get() + END_RIDE_WAIT, true)
+        self.send(Content::of(record, messages, Some(end)), END_DELAY.get() + END_RIDE_WAIT)
     }
 
     /// The same for the cursors of some logs.
     pub fn save_logs(&self, logs: Vec<Destination>) -> impl Future<Output = ()> + Send + use<> {
-        self.queue(Content::Logs(logs), END_DELAY.get() + group_commit::DELAY_MAX)
+        self.send(Content::Logs(logs), Duration::ZERO)
     }
 
     /// Queues a record that only repeats what is durable elsewhere.
     pub fn save_deferred(&self, record: &Record) {
         self.check(record, &[]);
-        drop(self.send(Content::of(record, Vec::new(), None), DEFERRAL, true));
+        drop(self.send(Content::of(record, Vec::new(), None), DEFERRAL));
     }
 
     /// Ready when a write that began after this call is durable.
     pub fn advance(&self) -> impl Future<Output = ()> + Send + use<> {
-        self.send(Content::Nothing, CLAIM_RIDE_WAIT, true)
-    }
-
-    /// Announces a decision that is still to be queued.
-    pub fn expect_decision(&self) -> ExpectedDecision {
-        self.undecided.add()
+        self.send(Content::Nothing, CLAIM_RIDE_WAIT)
     }
 
     fn check(&self, record: &Record, messages: &[Message]) {
@@ -166,18 +153,9 @@ impl RecordWriter {
         );
     }
 
-    fn queue(&self, content: Content, delay: Duration) -> impl Future<Output = ()> + Send + use<> {
-        self.send(content, delay, false)
-    }
-
-    fn send(
-        &self,
-        content: Content,
-        delay: Duration,
-        is_deferred: bool,
-    ) -> impl Future<Output = ()> + Send + use<> {
+    fn send(&self, content: Content, delay: Duration) -> impl Future<Output = ()> + Send + use<> {
         let (durable, written) = oneshot::channel();
-        self.writes.send(Write { content, due: Instant::now() + delay, is_deferred, durable }).ok();
+        self.writes.send(Write { content, due: Instant::now() + delay, durable }).ok();
         async move {
             if written.await.is_err() {
                 std::future::pending::<()>().await;
@@ -209,7 +187,6 @@ pub struct WriteLoop {
     store: Store,
     fence: Fence,
     queue: mpsc::UnboundedReceiver<Write>,
-    group: GroupCommit,
     ready: Vec<Write>,
     /// Those that wait for [`END_DELAY`].
     lazy: Vec<Write>,
@@ -254,25 +231,14 @@ impl WriteLoop {
         published
     }
 
-    async fn wait_for_group(&mut self) {
-        while self.ready.iter().all(|write| write.is_deferred)
-            && let Some(due) = self.ready.iter().map(|write| write.due).min()
+    /// Waits until a write is due. One that a client waits for is due at once: `node` lets it share a round with other writers' entries.
+    async fn wait_until_due(&mut self) {
+        while let Some(due) = self.ready.iter().map(|write| write.due).min()
+            && due > Instant::now()
             && let Ok(Some(write)) = tokio::time::timeout_at(due, self.queue.recv()).await
         {
             self.accept(write);
         }
-        let before = self.ready.len();
-        let Some(mut due) = self.ready.iter().map(|write| write.due).min() else { return };
-        if due <= Instant::now() || !self.group.should_wait(before) {
-            return;
-        }
-        while !self.group.is_complete(self.ready.len())
-            && let Ok(Some(write)) = tokio::time::timeout_at(due, self.queue.recv()).await
-        {
-            due = due.min(write.due);
-            self.accept(write);
-        }
-        self.group.note_gain(self.ready.len() - before);
     }
 
     async fn next_batch(&mut self) -> Vec<Write> {
@@ -284,7 +250,7 @@ impl WriteLoop {
                 self.ready.append(&mut self.lazy);
             }
             if !self.ready.is_empty() {
-                self.wait_for_group().await;
+                self.wait_until_due().await;
                 let mut bytes = 0;
                 let fits = |write: &&Write| {
                     bytes += write.content.bytes();

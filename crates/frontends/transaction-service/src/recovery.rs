@@ -195,7 +195,7 @@ pub async fn adopt_unrecorded_commits(
 ) -> Result<(), BranchError> {
     let rows = twins::select_own(table, QUALIFIER_PREFIX.to_owned()).await?;
     let ended = finished::newest_ids(&term.store, RECENT_WRITES).map_err(BranchError::unavailable)?;
-    let horizon = term.horizon();
+    let horizon = term.horizons().records;
     for xid in rows.iter().filter_map(|row| Xid::parse(row)) {
         let is_earlier = xid.attempt.origin == term.origin() && xid.attempt.epoch < term.epoch();
         if !is_earlier || !horizon.must_remember(xid.attempt.sequence) || ended.contains(&xid.transaction) {

@@ -21,6 +21,7 @@ use crate::api::failover::{self, FollowUp};
 use crate::api::message::{Call, FORWARD, Head, Reply, unknown_outcome};
 use crate::api::openapi;
 use crate::leader::Leader;
+use crate::retention::RetentionTimes;
 use crate::term::Term;
 use crate::{api, gauges, keyspace, work};
 
@@ -39,8 +40,8 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
-    /// Starts the background work, which waits until `system` exists. Finished records are kept for `retention`.
-    pub fn start(host: &Host, retention: Duration, outlets: Outlets) -> Arc<Coordinator> {
+    /// Starts the background work, which waits until `system` exists.
+    pub fn start(host: &Host, retention: RetentionTimes, outlets: Outlets) -> Arc<Coordinator> {
         let coordinator = Arc::new(Coordinator { leader: Leader::new(host.clone(), retention, outlets) });
         keyspace::serve_peers(host);
         host.spawn_until_drained(serving::supervise(
@@ -197,7 +198,7 @@ impl Coordinator {
     /// Finds out what became of a request whose leader was lost. `None` if that stays unknown.
     async fn ask_next_leader(&self, lost: &Call, arrived: Instant) -> Option<Reply> {
         let FollowUp { call, conclusive } = failover::follow_up(lost)?;
-        while arrived.elapsed() < failover::window(self.leader.retention)
+        while arrived.elapsed() < failover::window(self.leader.retention.records)
             && !self.leader.host.shutdown().is_requested()
         {
             let reply = self.ask_leader(&call).await.unwrap_or_else(Reply::from);

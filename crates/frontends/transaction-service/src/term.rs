@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use service_kit::{ApiError, Feature, Host, Store};
+use service_kit::{ApiError, Host, Store};
 use serving::admission::Intake;
 use sim_hooks::planted;
 use tokio::sync::{Notify, watch};
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use transaction_contract::operation::Target;
 use transaction_contract::xid::{Attempt, TransactionId, Xid, digest};
 use transaction_outbox::{Epoch, Outbox};
-use transaction_recovery::{Bugs, Clocks, Horizon, Progress, Retention};
+use transaction_recovery::{Clocks, Horizon, Progress, Retention};
 use types::assert_invariant;
 use types::sync::lock;
 
@@ -28,9 +28,10 @@ use crate::overdue::Overdue;
 use crate::participants::Participants;
 use crate::record::{Record, State};
 use crate::record_writer::{End, RecordWriter};
+use crate::retention::{RetentionTimes, Stages};
 use crate::tasks::Tasks;
 use crate::twins::Watch;
-use crate::{finished, rows};
+use crate::{finished, kept_ids, rows};
 
 pub type Table = BTreeMap<TransactionId, Arc<Live>>;
 
@@ -49,8 +50,8 @@ pub struct Term {
     has_failed: AtomicBool,
     pub ancestry: Ancestry,
     /// How long finished transactions are remembered.
-    pub retention: Duration,
-    expiry: Mutex<Retention>,
+    pub retention: RetentionTimes,
+    expiry: Mutex<Stages<Retention>>,
     process_started: Instant,
     fence: Fence,
     last_sequence: AtomicU64,
@@ -127,7 +128,7 @@ impl Term {
         let outbox =
             Outbox::new(host.clone(), leader.outlets.clone(), leader.metrics.delivered.clone(), epoch);
         Term {
-            expiry: Mutex::new(Retention::new(leader.retention, now, position, Bugs::default())),
+            expiry: Mutex::new(Stages::new(leader.retention, now, position)),
             participants: Participants::new(host.clone(), store.clone()),
             outbox: Arc::new(outbox),
             host,
@@ -163,11 +164,16 @@ impl Term {
         rows::clocks(self.process_started)
     }
 
-    /// What has been kept for the whole retention.
+    /// What has been kept for the whole retention of ids. Markers and the doubt after a fork last as long.
     pub fn horizon(&self) -> Horizon {
+        self.horizons().ids
+    }
+
+    /// What has been kept for the whole of each stage.
+    pub fn horizons(&self) -> Stages<Horizon> {
         // The position is read first, so that all writes up to it are older than the reading of the clocks.
         let position = self.store.revision().cast_unsigned();
-        lock(&self.expiry).horizon(self.clocks(), position)
+        lock(&self.expiry).horizons(self.clocks(), position)
     }
 
     /// As [`Fence::check_current`].
@@ -186,23 +192,17 @@ impl Term {
     }
 
     /// Whether rows may hold what cluster version 1 lacks.
+    #[allow(dead_code, reason = "it goes with the gates of `resource add`")]
     pub fn is_extended(&self) -> bool {
-        self.host.has(Feature::ExtendedTransactions)
+        self.host.has(service_kit::Feature::ExtendedTransactions)
     }
 
+    #[allow(dead_code, reason = "it goes with the gates of `resource add`")]
     pub fn require_extended(&self, what: &str) -> Result<(), ApiError> {
         let refusal = || {
             ApiError::conflict(format_args!("{what} needs cluster version 2; run `althing upgrade finalize`"))
         };
         self.is_extended().then_some(()).ok_or_else(refusal)
-    }
-
-    /// Refuses what needs [`Feature::GuardedTransactions`].
-    pub fn require_guarded(&self, what: &str) -> Result<(), ApiError> {
-        let refusal = || {
-            ApiError::conflict(format_args!("{what} needs cluster version 5; run `althing upgrade finalize`"))
-        };
-        self.host.has(Feature::GuardedTransactions).then_some(()).ok_or_else(refusal)
     }
 
     /// Runs a task until the epoch ends.
@@ -220,26 +220,21 @@ impl Term {
         Attempt { origin: self.fence.origin, epoch: self.fence.epoch, sequence }
     }
 
-    /// `user`, if it has ids and an index of its own.
-    pub fn owner<'u>(&self, user: Option<&'u str>) -> Option<&'u str> {
-        user.filter(|_| self.host.has(Feature::OwnedTransactions))
-    }
-
     /// Whether `user` may choose this transaction's id for one of its own. A transaction without a user is from a time without
     /// authentication, and may be an earlier try of the same client.
     pub fn is_foreign(&self, user: Option<&str>, known: &Known) -> bool {
         let is_others = |record: &Record| {
             record.user.is_some() && record.user.as_deref() != user && !record.id.is_reserved()
         };
-        self.owner(user).is_some() && known.with(is_others)
+        user.is_some() && known.with(is_others)
     }
 
     /// Queues the end of a transaction, and takes the messages that did not enter the outbox with its decision.
     pub fn end(&self, record: &mut Record) -> impl Future<Output = ()> + Send + use<> {
         let mut messages = std::mem::take(&mut record.messages);
         messages.retain(|_| record.state == State::Committed);
-        let was_decided_here = record.attempt.origin == self.origin() && record.attempt.epoch == self.epoch();
-        let must_have_published = was_decided_here && self.outbox.began_with_logs();
+        let must_have_published =
+            record.attempt.origin == self.origin() && record.attempt.epoch == self.epoch();
         planted!(DecisionOmitsMessages => let must_have_published = false);
         planted!(OutboxOrdersByEnd => let must_have_published = false);
         assert_invariant!(
@@ -249,10 +244,9 @@ impl Term {
             messages.len(),
             record.id
         );
-        let owner = self.owner(record.user.as_deref()).map(digest);
-        let is_packed = self.host.has(Feature::PackedTransactions);
+        let owner = record.user.as_deref().map(digest);
         let stem = record.id.stem().filter(|_| record.state == State::Committed);
-        self.writer.end(record, messages, End { owner, is_packed, stem })
+        self.writer.end(record, messages, End { owner, stem })
     }
 
     /// Enters a client's transaction, unless that client has used the id that it has chosen.
@@ -467,7 +461,7 @@ impl Term {
         user: Option<&str>,
         id: &TransactionId,
     ) -> Result<Option<Known>, ApiError> {
-        if let Some(owner) = self.owner(user).filter(|_| !id.is_reserved())
+        if let Some(owner) = user.filter(|_| !id.is_reserved())
             && let Some(own) = self.find_in(open, &id.of_owner(owner))?
         {
             return Ok(Some(own));
@@ -476,7 +470,29 @@ impl Term {
         if id.is_reserved() || known.as_ref().is_some_and(|known| !self.is_foreign(user, known)) {
             return Ok(known);
         }
-        Ok(self.find_by_stem(open, &id.stem_for(user))?.or(known))
+        if let Some(own) = self.find_chosen(open, user, id)? {
+            return Ok(Some(own));
+        }
+        // A transaction without a user may be an earlier try of this client, from before authentication was turned on.
+        if user.is_some()
+            && let Some(anonymous) = self.find_chosen(open, None, id)?
+        {
+            return Ok(Some(anonymous));
+        }
+        Ok(known)
+    }
+
+    /// An attempt that `user` has begun under this id, or else what is left of a transaction whose record has expired.
+    fn find_chosen(
+        &self,
+        open: &Table,
+        user: Option<&str>,
+        id: &TransactionId,
+    ) -> Result<Option<Known>, ApiError> {
+        if let Some(attempt) = self.find_by_stem(open, &id.stem_for(user))? {
+            return Ok(Some(attempt));
+        }
+        Ok(kept_ids::find(&self.store, user, id)?.map(Box::new).map(Known::Ended))
     }
 
     /// The one attempt with this stem that has committed, or still may.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use service_kit::{ApiError, Feature};
+use service_kit::ApiError;
 use sim_hooks::{planted, reached};
 use tokio::time::{sleep, timeout};
 use transaction_contract::marker_table::{MarkerTable, Selection};
@@ -214,7 +214,6 @@ async fn connect(term: &Term, target: &Target) -> Result<Box<dyn MarkerTable>, B
 fn is_watched(term: &Term, target: &Target) -> bool {
     planted!(TwinIsIgnored => return false);
     matches!(target, Target::Resource(_))
-        && term.host.has(Feature::HistoryIdentity)
         && term.participants.find(target).is_ok_and(|it| it.marker_table().is_some())
 }
 

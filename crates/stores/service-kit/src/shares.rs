@@ -227,6 +227,11 @@ impl Usage {
         8 * self.bytes_below(CATALOG) > self.bytes_below(CONSUL_KEYS)
     }
 
+    /// Whether a share would be full with three quarters of the quota. Ids are kept for days, so a share can fill long after a load began.
+    fn is_filling(&self, index: usize, owner: Option<String>, quota_bytes: u64) -> bool {
+        self.refusal(index, owner, quota_bytes / 4 * 3).is_some()
+    }
+
     fn refusal(&self, index: usize, owner: Option<String>, quota_bytes: u64) -> Option<String> {
         let Share { name, percent_of_free, .. } = SHARES[index];
         let free = i64::try_from(quota_bytes).ok().filter(|quota| *quota > 0)? - self.total;
@@ -306,8 +311,9 @@ impl Collector for SystemShares {
                 .filter(|((share, _), _)| *share == index)
                 .max_by_key(|(_, held)| **held);
             let owner = largest.map(|((_, owner), _)| owner.clone());
-            if let Some(cause) = usage.refusal(index, owner, system.quota_bytes()) {
-                let advice = "delete some, shorten their retention, or run althing keyspace update system --quota SIZE";
+            let advice =
+                "delete some, shorten their retention, or run althing keyspace update system --quota SIZE";
+            if let Some(cause) = usage.refusal(index, owner.clone(), system.quota_bytes()) {
                 // The cause may name a user or a route.
                 let unnamed = format!("the share of keyspace system for {} is full", SHARES[index].name);
                 report.add(
@@ -315,6 +321,10 @@ impl Collector for SystemShares {
                         .in_keyspace(SYSTEM)
                         .for_root(unnamed),
                 );
+            } else if usage.is_filling(index, owner, system.quota_bytes()) {
+                let cause =
+                    format!("the share of keyspace system for {} is three quarters full", SHARES[index].name);
+                report.add(Condition::warning("system_share_filling", cause, advice).in_keyspace(SYSTEM));
             }
         }
     }
@@ -378,6 +388,16 @@ mod tests {
         let mut usage = Usage::default();
         assert!(SHARES.iter().rev().all(|share| fill(&mut usage, share.prefix, "") > 100));
         assert!(usage.total < 10_000_000);
+    }
+
+    #[test]
+    fn a_share_is_filling_from_three_quarters_of_its_room() {
+        let mut usage = Usage::default();
+        fill(&mut usage, "coordinator/", "");
+        let index = share_of(b"coordinator/").unwrap();
+        // What has filled the share of 10 MB is 77% and 71% of its room in these quotas, and the last means none.
+        let is_filling = [13_000_000, 14_000_000, 0].map(|quota| usage.is_filling(index, None, quota));
+        assert_eq!(is_filling, [true, false, false]);
     }
 
     #[test]

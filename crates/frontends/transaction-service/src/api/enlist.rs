@@ -44,7 +44,6 @@ pub fn check(
         return Err(ApiError::invalid(format_args!("a transaction has at most {BRANCHES_MAX} participants")));
     }
     for target in resources.iter().cloned().map(Target::Resource) {
-        term.require_extended("enlisting")?;
         if protocol != ProtocolName::TwoPhase {
             return Err(ApiError::invalid(
                 "a SQL database has only one prepared state, so it cannot take part in 3PC",

@@ -39,7 +39,7 @@ pub fn follow_up(call: &Call) -> Option<FollowUp> {
     let segments: Vec<&str> = call.head.path.trim_end_matches('/').split('/').collect();
     match (call.head.method.as_str(), &segments[..]) {
         ("GET", _) | ("POST", ["transactions", "begin"] | ["transactions", _, "commit" | "abort"]) => {
-            repeat(&[StatusCode::OK, StatusCode::CONFLICT, StatusCode::NOT_FOUND])
+            repeat(&[StatusCode::OK, StatusCode::CONFLICT, StatusCode::NOT_FOUND, StatusCode::GONE])
         }
         ("POST", ["transactions"])
             if matches!(serde_json::from_slice(&call.body), Ok(OwnId { id: Some(_) })) =>

@@ -9,12 +9,12 @@ use transaction_contract::xid::hex;
 
 use crate::rows;
 
-/// The digest of cluster version 1, for which numbers are doubles.
+/// The first part of a fingerprint, for which numbers are doubles.
 pub fn of_request(request: &impl Serialize) -> String {
     hex(&Sha256::digest(rows::encode(request))[..12])
 }
 
-/// What later versions append: a digest of every digit.
+/// The second part: a digest of every digit.
 pub fn of_numbers(operations: &[Operation]) -> String {
     let values = operations.iter().flat_map(|operation| match &operation.action {
         Action::Sql(statement) => &statement.params[..],
@@ -30,7 +30,7 @@ pub fn of_numbers(operations: &[Operation]) -> String {
     of_request(&values.map(sorted).collect::<Vec<_>>())
 }
 
-/// Either may lack the second digest.
+/// Either may be cut short: old records lack the second part, and an id's row keeps only the first digits.
 pub fn matches(first: Option<&str>, second: Option<&str>) -> bool {
     first.zip(second).is_some_and(|(first, second)| first.starts_with(second) || second.starts_with(first))
 }

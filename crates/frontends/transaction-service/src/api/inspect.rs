@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use etcd_machine::Need;
+use http::StatusCode;
 use percent_encoding::percent_decode_str;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -18,7 +19,7 @@ use super::view;
 use crate::live::Resolution;
 use crate::record::{Record, State};
 use crate::term::{Known, Term};
-use crate::{evidence, finished, in_doubt, rows, twins};
+use crate::{evidence, expiry, finished, in_doubt, rows, twins};
 
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;
@@ -59,7 +60,7 @@ pub fn list(term: &Term, identity: &Identity, call: &Call) -> Result<Reply, ApiE
         records.extend(ending.into_iter().rev());
         // The common index also has those of a user's transactions that ended before cluster version 3.
         let is_root = identity.allows(&[Need::Root])?;
-        let owner = term.owner(identity.name()).filter(|_| !is_root);
+        let owner = identity.name().filter(|_| !is_root);
         for index in
             owner.map(|owner| rows::index_of(&digest(owner))).into_iter().chain([rows::INDEX.to_owned()])
         {
@@ -166,6 +167,16 @@ pub fn missing(term: &Term, id: &TransactionId) -> ApiError {
             "{id} may have run in a history that this cluster does not have"
         ));
     }
+    match expiry::is_forgotten(term, id) {
+        Ok(false) => {}
+        Ok(true) => {
+            let message = format!(
+                "the outcome of transaction {id} is forgotten: it began longer ago than --transaction-retention, and may have committed"
+            );
+            return ApiError::new(StatusCode::GONE, "forgotten", message);
+        }
+        Err(error) => return error,
+    }
     let unread = match term.participants.targets() {
         Ok(targets) => targets.into_iter().find(|target| !twins::has_looked(term, target)),
         Err(error) => return error,
@@ -177,9 +188,12 @@ pub fn missing(term: &Term, id: &TransactionId) -> ApiError {
             "{id} has no record, and {target} has not shown yet whether this cluster's disks are current"
         ));
     }
-    ApiError::not_found(format_args!(
-        "there is no transaction {id}: it never began, was rolled back when the leader changed, or has expired"
-    ))
+    // An id that a client has chosen does not tell its age.
+    let causes = match id.sequence() {
+        Some(_) => "it never began, or was rolled back when the leader changed",
+        None => "it never began, was rolled back, or ended longer ago than --id-retention",
+    };
+    ApiError::not_found(format_args!("there is no transaction {id}: {causes}"))
 }
 
 pub fn may_see(identity: &Identity, record: &Record) -> Result<bool, ApiError> {

@@ -56,6 +56,7 @@ pub fn begin_transaction() -> Operation {
 
 pub fn show_transaction() -> Operation {
     Operation::new("transactions", "showTransaction", "Show a transaction with its timeline")
+        .description("An assigned id that is too old to tell gets 410 with `forgotten`: it may have committed. A client's own id is known for `--id-retention`.")
         .path("id", Schema::of::<String>(), "An assigned id, or the client's own.")
         .response(200, "The transaction.", TRANSACTION)
 }
@@ -111,7 +112,7 @@ fn step(id: &'static str, summary: &'static str) -> Operation {
 pub fn commit_transaction() -> Operation {
     Operation::new("transactions", "commitTransaction", "Commit a step-by-step transaction")
         .description(
-            "May be repeated. Within the retention time, 404 means that a change of leader rolled it back. An id that may be from a lost history gets 504.",
+            "May be repeated. 404 means that a change of leader rolled it back. An id that is too old to tell gets 410 with `forgotten`, and one that may be from a lost history gets 504.",
         )
         .path("id", NAME, "")
         .query(

@@ -1,14 +1,14 @@
 //! Keeps an id that a client has chosen from committing twice.
 //!
 //! A one-shot request runs under that id. Each `begin` gets an id of its own instead, which starts with the stem of the client's.
-//! The records answer a repetition. Where they are lost, the id's key in each database refuses it.
+//! The records answer a repetition, and later the id's own row does. Where they are lost, the id's key in each database refuses it.
 
 use std::time::Duration;
 
 use http::StatusCode;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
-use service_kit::{ApiError, Feature};
+use service_kit::ApiError;
 use sim_hooks::{planted, reached};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use transaction_contract::marker_table;
@@ -16,8 +16,8 @@ use transaction_contract::operation::Target;
 use transaction_contract::participant::{BranchError, ErrorKind, Prepared, within_timeout};
 use transaction_contract::xid::{TransactionId, Xid};
 
-use super::message::{Call, Reply};
-use super::view;
+use super::message::Reply;
+use super::{fingerprint, view};
 use crate::evidence::{self, cannot_tell, lost_outcome};
 use crate::live::{Live, Silence};
 use crate::record::{BranchRecord, Record, State};
@@ -50,25 +50,6 @@ pub fn read_named<'d, D: Deserializer<'d>>(input: D) -> Result<Option<Transactio
         .map_err(Error::custom)
 }
 
-/// Before cluster version 7, refuses an id that is not a plain name. A leader of 0.7.0 would refuse its repetition as invalid, although it
-/// may have committed. `id` is what [`read_chosen`] has made of the request's text.
-pub async fn check_readable(term: &Term, call: &Call, id: Option<&TransactionId>) -> Result<(), ApiError> {
-    #[derive(Deserialize)]
-    struct Chosen {
-        id: String,
-    }
-    match id {
-        Some(id)
-            if !term.host.has(Feature::KeyedCommits) && call.json::<Chosen>().await?.id != id.to_string() =>
-        {
-            Err(ApiError::invalid(
-                "this id needs cluster version 7; run `althing upgrade finalize`, or use only letters, digits, '.', '_' and '-'",
-            ))
-        }
-        _ => Ok(()),
-    }
-}
-
 pub fn reused(id: &TransactionId) -> ApiError {
     let message = format!("the id {id} belongs to a different request");
     ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "id_reused", message)
@@ -96,7 +77,7 @@ pub async fn check_never_ran(term: &Term, id: &TransactionId, record: &Record) -
         targets = term.participants.targets()?;
     } else {
         // A one-shot request without a key shows only by its plain id, which another user may have chosen too.
-        names.extend(term.owner(user).map(|owner| id.of_owner(owner)));
+        names.extend(user.map(|owner| id.of_owner(owner)));
         names.extend(known.is_none().then(|| id.clone()));
     }
     for name in &names {
@@ -117,13 +98,18 @@ pub async fn check_never_ran(term: &Term, id: &TransactionId, record: &Record) -
 /// new `begin`.
 pub async fn await_earlier(
     id: &TransactionId,
-    fingerprint: Option<&str>,
+    user: Option<&str>,
+    work: Option<&str>,
     earlier: &Known,
     give_up: Instant,
 ) -> Result<u32, Reply> {
     let is_other_work = |record: &Record| {
+        let first = record.fingerprint.as_deref();
+        // A record that recovery has made from a marker names no user.
+        let is_other_user = record.user.as_deref() != user && !record.is_heuristic();
         record.id.stem().is_none()
-            || record.fingerprint.as_deref().zip(fingerprint).is_some_and(|(first, second)| first != second)
+            || is_other_user
+            || (first.is_some() && work.is_some() && !fingerprint::matches(first, work))
     };
     if earlier.with(is_other_work) {
         return Err(reused(id).into());
@@ -203,7 +189,12 @@ pub async fn find_duplicate(term: &Term, record: &Record) -> Result<Vec<Xid>, Ap
 /// The answer to a client that has met these markers, with the result if their record is still there.
 pub fn refuse_duplicate(term: &Term, attempt: &Record, markers: &[Xid]) -> Result<Reply, ApiError> {
     for marker in markers {
-        if let Some(known) = term.find(&marker.transaction)?
+        // Once its marker is packed, an attempt shows only by the row that dates its key.
+        let id = match marker.transaction.stem().filter(|_| marker.transaction.is_key()) {
+            Some(stem) => stem.for_attempt(marker.attempt).in_history(term.ancestry.history()),
+            None => marker.transaction.clone(),
+        };
+        if let Some(known) = term.find(&id)?
             && known.with(|record| record.state == State::Committed && !record.is_heuristic())
         {
             return Ok(known.with(view::already_committed));

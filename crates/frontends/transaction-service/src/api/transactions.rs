@@ -7,12 +7,10 @@ use std::time::Duration;
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use service_kit::{ApiError, Feature, Identity};
+use service_kit::{ApiError, Identity};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use transaction_contract::operation::{
-    Action, Concurrency, Fields, KeyAction, Operation, Output, ProtocolName, Target,
-};
+use transaction_contract::operation::{Action, Concurrency, Fields, Operation, Output, ProtocolName, Target};
 use transaction_contract::participant::{BranchError, ErrorKind};
 use transaction_contract::raw_json::Json;
 use transaction_contract::xid::{CHOSEN_BYTES_MAX, TransactionId, digest};
@@ -93,7 +91,6 @@ pub struct Operations {
     operations: Vec<Operation>,
 }
 
-/// Only for a transaction whose `begin` has answered with `extended`.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 #[schemars(inline)]
@@ -112,7 +109,6 @@ pub struct Closing {
     operations: Vec<Operation>,
 }
 
-/// Only for a transaction whose `begin` has answered with `extended`.
 #[derive(Default, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct GivingUp {
@@ -137,7 +133,6 @@ pub async fn run(term: &Arc<Term>, identity: &Identity, call: &Call) -> Result<R
     if request.operations.is_empty() {
         return Err(ApiError::invalid("a one-shot transaction needs operations"));
     }
-    own_id::check_readable(term, call, request.id.as_ref()).await?;
     let deadline = Instant::now() + timeout(&request)?;
     let record = new_record(term, identity, &request)?;
     let (id, user, fingerprint) = (record.id.clone(), record.user.clone(), record.fingerprint.clone());
@@ -191,21 +186,10 @@ pub async fn begin(term: &Arc<Term>, identity: &Identity, call: &Call) -> Result
     if !operations.is_empty() {
         return Err(ApiError::invalid("begin takes no operations"));
     }
-    if id.is_some() && !term.host.has(Feature::JoinedTransactions) {
-        return Err(ApiError::conflict(
-            "an id for begin needs cluster version 6; run `althing upgrade finalize`",
-        ));
-    }
-    own_id::check_readable(term, call, id.as_ref()).await?;
     let request = Create { id, protocol, concurrency, timeout_ms, retry_of, ..Create::default() };
-    let mut begun = Begun { enlist, offer: Vec::new(), is_voting: false, timeout: timeout(&request)? };
-    let mut fingerprint = None;
-    // These are no fields of the body, so that a client can send them to a leader of any release.
-    if term.host.has(Feature::KeyedCommits) {
-        begun.offer = enlist::offers(call)?.unwrap_or_default();
-        begun.is_voting = call.flag("votes")?;
-        fingerprint = call.parameter("fingerprint").filter(|_| request.id.is_some()).as_deref().map(digest);
-    }
+    let offer = enlist::offers(call)?.unwrap_or_default();
+    let begun = Begun { enlist, offer, is_voting: call.flag("votes")?, timeout: timeout(&request)? };
+    let fingerprint = call.parameter("fingerprint").filter(|_| request.id.is_some()).as_deref().map(digest);
     enlist::check(term, identity, &begun.enlist, protocol)?;
     let give_up = Instant::now() + own_id::WAIT_MAX;
     let mut takeovers = 0;
@@ -217,7 +201,7 @@ pub async fn begin(term: &Arc<Term>, identity: &Identity, call: &Call) -> Result
             Err(refusal) => return Ok(refusal),
         };
         let id = request.id.as_ref().expect("only a chosen id can be taken");
-        match own_id::await_earlier(id, fingerprint.as_deref(), &earlier, give_up).await {
+        match own_id::await_earlier(id, identity.name(), fingerprint.as_deref(), &earlier, give_up).await {
             Ok(count) => takeovers = count,
             Err(refusal) => return Ok(refusal),
         }
@@ -250,8 +234,7 @@ async fn open(
     for resource in enlist {
         enlisted.push(enlist::add_branch(live, resource, Role::Owner).await?);
     }
-    let mut extensions =
-        view::Extensions { extended: term.host.has(Feature::KeyedCommits), offered: Vec::new() };
+    let mut extensions = view::Extensions { extended: true, offered: Vec::new() };
     for resource in offer {
         extensions.offered.extend(enlist::add_branch(live, resource, Role::Offer).await);
     }
@@ -320,16 +303,12 @@ pub async fn commit(term: &Arc<Term>, identity: &Identity, id: &str, call: &Call
     if !operations.is_empty() {
         return Err(ApiError::invalid("commit takes no operations"));
     }
-    let is_extended = term.host.has(Feature::KeyedCommits);
-    if result.is_some() && !is_extended {
-        return Err(ApiError::conflict("a result needs cluster version 7; run `althing upgrade finalize`"));
-    }
     if result.as_ref().is_some_and(|result| result.text().len() > STORED_RESULT_BYTES_MAX) {
         let message = format!("a result has at most {STORED_RESULT_BYTES_MAX} bytes");
         return Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", message));
     }
     let chains = call.flag("chain")?;
-    let offer = enlist::offers(call)?.filter(|_| is_extended);
+    let offer = enlist::offers(call)?;
     let (known, mut next) = (find_attempt(term, identity, id).await?, None);
     if let Known::Open(live) = &known {
         enlist::drop_unused(live, &unused)?;
@@ -417,11 +396,10 @@ fn new_record(term: &Term, identity: &Identity, request: &Create) -> Result<Reco
     let mut record = Record::new(id, attempt);
     (record.protocol, record.concurrency) = (request.protocol, request.concurrency);
     record.user = identity.name().map(str::to_owned);
-    record.fingerprint = (!record.id.is_reserved()).then(|| {
-        let exact =
-            if term.is_extended() { fingerprint::of_numbers(&request.operations) } else { String::new() };
-        fingerprint::of_request(request) + &exact
-    });
+    if !record.id.is_reserved() {
+        record.fingerprint =
+            Some(fingerprint::of_request(request) + &fingerprint::of_numbers(&request.operations));
+    }
     record.targets = request.operations.iter().map(|operation| operation.target.clone()).collect();
     record.note("began");
     if let Some(id) = request.id.as_ref().filter(|id| **id != record.id) {
@@ -453,9 +431,6 @@ fn check(
         return Err(ApiError::invalid(format_args!("a transaction has at most {BRANCHES_MAX} participants")));
     }
     for operation in operations {
-        if let Action::Key(KeyAction::Guard { .. }) = &operation.action {
-            term.require_guarded("guard")?;
-        }
         if let Action::Publish(publication) = &operation.action {
             term.outbox.admit(identity, publication)?;
         }

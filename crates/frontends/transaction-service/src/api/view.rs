@@ -45,6 +45,9 @@ pub struct View<'r> {
     /// What its client has stored with the commit. Lists leave it out.
     #[serde(skip_serializing_if = "Option::is_none")]
     result: Option<&'r Json>,
+    /// Present if it had a `result` or `results`, which are no longer kept.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    result_lost: bool,
     /// Only in the answer to `begin`: one for each resource in `enlist`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     enlisted: Vec<Enlistment>,
@@ -68,10 +71,10 @@ pub struct Chained {
     pub extensions: Extensions,
 }
 
-// What the answer to `begin` has from cluster version 7.
+// What only the answer to `begin` has.
 #[derive(Default, Serialize, JsonSchema)]
 pub struct Extensions {
-    /// Present if `begin` has taken its query parameters, and `commit` and `abort` take a body. That needs cluster version 7.
+    /// Always true in the answer to `begin`. The libraries of 0.8.0 read it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub extended: bool,
     /// One for each usable resource in `offer`.
@@ -85,7 +88,7 @@ pub struct Extensions {
 pub struct Refusal<'r> {
     error: &'static str,
     message: String,
-    /// Present if the id has committed before, and only a database still knows that. A one-shot request then gets 504.
+    /// Present if the id has committed before, and its result is no longer kept. If only a database knows of that commit, a one-shot request gets 504.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     result_lost: bool,
     #[serde(flatten)]
@@ -132,6 +135,7 @@ pub fn summary(record: &Record) -> View<'_> {
         branches: branches.collect(),
         results: None,
         result: None,
+        result_lost: record.is_result_lost,
         enlisted: Vec::new(),
         extensions: Extensions::default(),
         next: None,
@@ -153,6 +157,9 @@ pub fn with_timeline(record: &Record) -> Reply {
 
 /// The answer to another try under the id of a transaction that has committed.
 pub fn already_committed(record: &Record) -> Reply {
+    if record.is_result_lost {
+        return committed_without_record(record, "it has expired");
+    }
     let message = format!("this id has committed already, as transaction {}", record.id);
     let transaction = Some(with_result(record));
     Reply::new(

@@ -41,7 +41,6 @@ pub(super) struct KeyspaceBranch {
     /// Of the values in `reads`.
     read_bytes: usize,
     vote: Vote,
-    has_short_commits: bool,
     is_one_phase: bool,
     /// Whose request is running: the owner's, or a joined service's.
     caller: Caller,
@@ -69,7 +68,6 @@ impl KeyspaceBranch {
     pub(super) fn new(client: Client, start: BranchStart, locks: BranchLocks) -> KeyspaceBranch {
         let (reads, writes) = Default::default();
         KeyspaceBranch {
-            has_short_commits: client.has_short_commits(),
             is_one_phase: false,
             caller: start.caller.clone(),
             is_shared: false,
@@ -90,7 +88,7 @@ impl KeyspaceBranch {
 
     /// The other modes read a key only once they have locked it. A key that may not be read fails in its turn.
     async fn fetch_reads(&mut self, actions: Vec<&Action>) -> Result<(), BranchError> {
-        if !self.has_short_commits || self.start.concurrency != Concurrency::Optimistic {
+        if self.start.concurrency != Concurrency::Optimistic {
             return Ok(());
         }
         let (mut keys, mut seen) = (Vec::new(), BTreeSet::new());
@@ -288,7 +286,7 @@ impl Branch for KeyspaceBranch {
     }
 
     fn needs_record(&self) -> bool {
-        !self.has_short_commits
+        false
     }
 
     fn announce<'a>(&'a mut self, caller: &'a Caller, actions: Vec<&'a Action>) -> Answer<'a, ()> {
@@ -304,11 +302,9 @@ impl Branch for KeyspaceBranch {
 
     fn ready_for_one_phase(&mut self) -> Answer<'_, bool> {
         Box::pin(async move {
-            if self.has_short_commits {
-                self.lock_all().await?;
-                self.is_one_phase = true;
-            }
-            Ok(self.is_one_phase)
+            self.lock_all().await?;
+            self.is_one_phase = true;
+            Ok(true)
         })
     }
 

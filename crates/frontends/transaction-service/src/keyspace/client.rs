@@ -10,7 +10,7 @@ use etcd_machine::{
     BranchCommand, BranchId, BranchRead, BranchState, Caller, Need, Prepare, Revision, Scope, Verb,
 };
 use rpc::CallError;
-use service_kit::{ApiError, Branches, DEFAULT, Feature, Host};
+use service_kit::{ApiError, Branches, DEFAULT, Host};
 use tokio::time::Instant;
 use transaction_contract::participant::{BranchError, CALL_TIMEOUT, ErrorKind};
 use types::NodeId;
@@ -80,11 +80,6 @@ impl Client {
     /// Waits until this member has every change of rights so far.
     pub(super) async fn refresh_rights(&self) -> Result<(), BranchError> {
         self.default.store().barrier().await.map_err(of_store)
-    }
-
-    /// Whether every member serves [`Client::read_all`] and [`Client::commit`].
-    pub(super) fn has_short_commits(&self) -> bool {
-        self.host.has(Feature::ShortCommits)
     }
 
     /// Linearizable reads of all keys, or of the first few.

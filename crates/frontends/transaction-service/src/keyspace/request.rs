@@ -22,9 +22,9 @@ pub(super) enum Step {
     Command(BranchCommand),
     ListPrepared,
     ListEnded,
-    /// A linearizable read of a lock's holder. From cluster version 5.
+    /// A linearizable read of a lock's holder.
     FindHolder(Grant),
-    /// Linearizable reads behind one barrier. From cluster version 6.
+    /// Linearizable reads behind one barrier.
     ReadAll(Vec<Bytes>),
 }
 

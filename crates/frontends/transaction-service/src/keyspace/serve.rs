@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_machine::{BranchCommand, BranchState, Caller, KvError, Need, Prepare};
+use etcd_machine::{BranchCommand, Need};
 use lock_index::{LockReader, QueueError};
 use rpc::{Codec, Declined, Method};
 use service_kit::{Branches, Host, Store, StoreError};
@@ -55,7 +55,7 @@ async fn execute(
         }
         Step::ReadAll(keys) => Reply::ReadAll(read_all(&branches.store().by(caller), &keys).await?),
         Step::Command(BranchCommand::Commit(prepare)) => {
-            Reply::State(commit(branches, prepare, caller).await?)
+            Reply::State(branches.commit(prepare, caller).await?)
         }
         Step::Command(BranchCommand::Finish { id, commits }) => {
             Reply::State(branches.finish(id, commits).await?)
@@ -96,22 +96,6 @@ fn read_applied(store: &Store, keys: &[Bytes]) -> Result<Vec<Option<Found>>, Sto
         }
     }
     Ok(all)
-}
-
-/// A keyspace's version rises after the cluster's. Until then two entries do the same: a rollback between them wins, and is reported.
-async fn commit(branches: &Branches, prepare: Prepare, caller: &Caller) -> Result<BranchState, StoreError> {
-    match branches.commit(prepare.clone(), caller).await {
-        Err(StoreError::Refused(KvError::Undecodable)) => {}
-        result => return result,
-    }
-    let id = prepare.id.clone();
-    match branches.prepare(prepare, caller).await? {
-        // Any other error would say that the branch has left nothing behind.
-        BranchState::Prepared => {
-            branches.finish(id, true).await.map_err(|error| StoreError::Unavailable(error.to_string()))
-        }
-        refusal => Ok(refusal),
-    }
 }
 
 /// A waiter has a key and a fence too, so only the queue can tell a holder.

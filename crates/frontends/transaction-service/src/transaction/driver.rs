@@ -18,7 +18,6 @@ use types::{Time, assert_invariant};
 
 use super::calls::{self, Response};
 use super::work::Branches;
-use crate::group_commit::ExpectedDecision;
 use crate::live::Live;
 use crate::record::{BranchState, Record, State};
 use crate::term::Term;
@@ -50,8 +49,6 @@ pub struct Driver {
     answer: Answer,
     /// The core's last record, held back while there is damage that an operator has not seen.
     held_end: Option<protocol::Record>,
-    /// While it collects votes, and they are not slow.
-    expected: Option<ExpectedDecision>,
 }
 
 struct Slot {
@@ -83,8 +80,7 @@ impl Driver {
     /// together with the prepares.
     pub async fn commit(term: Arc<Term>, live: Arc<Live>, branches: Branches, deadline: Instant) -> Driver {
         let started = Instant::now();
-        let needs_record =
-            !term.is_extended() || branches.iter().flatten().any(|branch| branch.needs_record());
+        let needs_record = branches.iter().flatten().any(|branch| branch.needs_record());
         let mut durable = {
             let mut record = live.record();
             (record.state, record.prepared_at_ms) = (State::Preparing, Some(now_ms()));
@@ -109,8 +105,7 @@ impl Driver {
         } else if !needs_record {
             driver.in_flight.push(tokio::time::sleep(SLOW_VOTES.get()).map(|()| Event::SlowVotes).boxed());
         }
-        let expected = Some(driver.term.writer.expect_decision());
-        Driver { started, vote_deadline: deadline, has_recorded_branches: needs_record, expected, ..driver }
+        Driver { started, vote_deadline: deadline, has_recorded_branches: needs_record, ..driver }
     }
 
     /// Rolls back branches that have not been asked to prepare.
@@ -253,7 +248,6 @@ impl Driver {
             saves_in_flight: 0,
             answer: Answer::Undecided,
             held_end: None,
-            expected: None,
         }
     }
 
@@ -279,13 +273,12 @@ impl Driver {
     }
 
     fn write(&mut self, for_core: Option<protocol::Record>) {
-        self.expected = None;
         let mut record = self.live.record();
         let visible_state = std::mem::replace(&mut record.state, self.written_state);
         let stored = &mut *record;
         planted!(DecisionOmitsMessages => let stored = &mut Record { messages: Vec::new(), ..stored.clone() });
         // PublishedOnce and CommitOrder. A record that an earlier version has decided keeps its messages until its next write.
-        let publishes = self.written_state == State::Committed && self.term.outbox.has_logs();
+        let publishes = self.written_state == State::Committed;
         planted!(OutboxOrdersByEnd => let publishes = false);
         let messages = if publishes { std::mem::take(&mut stored.messages) } else { Vec::new() };
         let name = if for_core.is_some() { "record decision" } else { "record change" };

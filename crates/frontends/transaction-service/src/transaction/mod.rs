@@ -14,7 +14,6 @@ mod orders;
 mod undecided;
 mod work;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +24,6 @@ use transaction_contract::participant::BranchError;
 use self::driver::Driver;
 pub use self::held::hold;
 use self::work::{Phases, Work};
-use crate::limits::CHAIN_WAIT_MAX;
 use crate::live::{Inbox, Live, Step};
 use crate::record::{Record, State};
 use crate::term::Term;
@@ -47,10 +45,7 @@ pub fn start(
     let owner = term.clone();
     term.spawn(async move {
         let Inbox { steps, mut orders } = inbox;
-        let result = tokio::select! {
-            result = work.run(first, steps, &mut orders) => result,
-            never = expect_decision(&owner, &live) => match never {},
-        };
+        let result = work.run(first, steps, &mut orders).await;
         let mut branches = work.into_branches();
         let driver = match result {
             Ok(Phases::One) => {
@@ -65,16 +60,6 @@ pub fn start(
         };
         orders::drive(driver, orders).await;
     });
-}
-
-/// Has the record writer expect a decision until this is dropped, or until a chained transaction has turned out to be unused.
-async fn expect_decision(term: &Term, live: &Live) -> Infallible {
-    let mut expected = Some(term.writer.expect_decision());
-    if live.is_unused() {
-        tokio::time::sleep(CHAIN_WAIT_MAX).await;
-        expected.take_if(|_| live.is_unused());
-    }
-    std::future::pending().await
 }
 
 /// It leaves no record, which means abort. If its client has prepared a branch after all, the scan rolls that back.

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use etcd_machine::Caller;
 use futures_util::future::{BoxFuture, try_join_all};
-use service_kit::Feature;
 use sim_hooks::{planted, reached};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -247,7 +246,7 @@ impl Work {
 
     async fn phases(&mut self) -> Result<Phases, BranchError> {
         // Messages need the coordinator's own decision.
-        if self.branches.len() != 1 || !self.term.is_extended() || !self.live.record().messages.is_empty() {
+        if self.branches.len() != 1 || !self.live.record().messages.is_empty() {
             return Ok(Phases::Several);
         }
         let target = self.live.record().branches[0].target.clone();
@@ -322,7 +321,7 @@ fn key_rows(term: &Term, record: &Record, target: &Target, role: Role, xid: &Xid
     // A key would hide these two, which still matter to ids from before cluster version 7.
     planted!(LostIdRunsAgain => return Vec::new());
     planted!(MarkersGoAtOnce => return Vec::new());
-    let (Target::Resource(name), true) = (target, term.host.has(Feature::KeyedCommits)) else {
+    let Target::Resource(name) = target else {
         return Vec::new();
     };
     let Some(stem) = record.own_stem() else { return Vec::new() };

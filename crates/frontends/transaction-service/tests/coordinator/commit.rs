@@ -101,13 +101,13 @@ async fn finished_records_expire_and_damaged_ones_stay() {
     client.refused("transactions", transaction("2pc", &["b"]), "heuristic").await;
     let path =
         format!("transactions/{}", client.ok("transactions", calls(&["a"])).await["id"].as_str().unwrap());
-    until(async || client.get(&path).await.0 == StatusCode::NOT_FOUND).await;
+    until(async || client.get(&path).await.1["error"] == "forgotten").await;
     assert_eq!(client.get("transactions/t").await.1["heuristic"], true);
 
     client.ok("transactions/t/resolve", json!({ "action": "forget" })).await;
     until(async || client.get("transactions/t").await.0 == StatusCode::NOT_FOUND).await;
     let (_, rows) = cluster.host.system().unwrap().list("coordinator/").await.unwrap();
-    assert_eq!(rows.len(), 4, "only the epoch and the resources are left: {rows:?}");
+    assert_eq!(rows.len(), 5, "only the epoch, the mark of expiry and the resources are left: {rows:?}");
 }
 
 #[sim_test::test]

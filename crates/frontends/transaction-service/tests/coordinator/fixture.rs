@@ -17,7 +17,7 @@ use service_kit::{ApiError, Identity, Route, RouteTable, json};
 use serving::http::{Body, full_body};
 use serving::prometheus::{Collector, Text};
 use serving::routes::{Access, Outcome, Pending, handler};
-use transaction_service::{Coordinator, Outlets};
+use transaction_service::{Coordinator, Outlets, RetentionTimes};
 use types::assert_invariant;
 
 pub const HOUR: Duration = Duration::from_secs(3600);
@@ -32,7 +32,7 @@ pub struct Fixture {
     pub cluster: TestCluster,
     pub client: Client,
     pub services: Arc<Services>,
-    retention: Duration,
+    pub retention: RetentionTimes,
     /// Serves the services, so that they outlive a restart of the coordinator.
     _elsewhere: TestCluster,
 }
@@ -52,7 +52,12 @@ pub struct Services {
 }
 
 impl Fixture {
+    /// Ids expire together with their records.
     pub async fn start(retention: Duration) -> Fixture {
+        Fixture::keeping(RetentionTimes { records: retention, ids: retention }).await
+    }
+
+    pub async fn keeping(retention: RetentionTimes) -> Fixture {
         let (cluster, elsewhere) = (TestCluster::start().await, TestCluster::start().await);
         let services = Arc::new(Services::default());
         let routes = vec![Route::fallback("/", Access::Public, handler(&services, Services::answer))];
@@ -86,7 +91,7 @@ impl Fixture {
 }
 
 impl Client {
-    async fn of(cluster: &TestCluster, services: &Arc<Services>, retention: Duration) -> Client {
+    async fn of(cluster: &TestCluster, services: &Arc<Services>, retention: RetentionTimes) -> Client {
         let outlets = Outlets { topics: services.clone(), redis: services.clone() };
         let coordinator = Coordinator::start(&cluster.host, retention, outlets);
         let client = Client { table: cluster.table(coordinator.routes()), coordinator, login: None };

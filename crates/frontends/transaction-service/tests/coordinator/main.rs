@@ -10,6 +10,7 @@ mod invariants;
 mod joining;
 mod outbox;
 mod recovery;
+mod retention;
 mod rights;
 mod stop;
 mod subscriptions;

@@ -32,8 +32,8 @@ pub struct Options {
     pub consul_node: Option<registry_agent::Machine>,
     /// The registry's datacenter and DNS domain.
     pub registry_names: registry_service::Names,
-    /// How long the records of finished transactions are kept.
-    pub transaction_retention: Duration,
+    /// How long finished transactions are remembered.
+    pub transaction_retention: transaction_service::RetentionTimes,
     /// Sagas and dtm's other types.
     pub sagas: saga_service::Settings,
     /// How requests are traced.
@@ -47,23 +47,27 @@ impl Options {
     /// A value cannot be read, or two contradict each other.
     pub fn from_settings(settings: &Settings, config: &Config) -> Result<Options, Failure> {
         let snapshot_file = snapshot_file(&config.data_dir, config.encryption.clone());
+        let id_retention = Duration::from_secs(settings.seconds("id-retention", 1, u32::MAX.into())?);
         Ok(Options {
             registry_names: registry_names::from_settings(settings)?,
             consul_node: consul_node::from_settings(settings, config)?,
             gossip: GossipConfig::from_settings(settings, config)?,
             gateway: GatewaySettings::from_settings(settings, &config.ports, snapshot_file)?,
-            transaction_retention: Duration::from_secs(settings.seconds(
-                "transaction-retention",
-                1,
-                u32::MAX.into(),
-            )?),
+            transaction_retention: transaction_service::RetentionTimes {
+                records: Duration::from_secs(settings.seconds(
+                    "transaction-retention",
+                    1,
+                    u32::MAX.into(),
+                )?),
+                ids: id_retention,
+            },
             sagas: saga_service::Settings {
                 record_retention: Duration::from_secs(settings.seconds(
                     "saga-retention",
                     1,
                     u32::MAX.into(),
                 )?),
-                gid_retention: Duration::from_secs(settings.seconds("id-retention", 1, u32::MAX.into())?),
+                gid_retention: id_retention,
                 destination_calls_max: settings.number("saga-calls-per-destination", 1, 4096)?,
             },
             traces: TraceSettings::from_settings(settings)?,
