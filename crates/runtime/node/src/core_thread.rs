@@ -1,10 +1,13 @@
-//! The thread that owns the protocol core: it steps a batch of inputs, flushes once, and dispatches the outputs.
+//! A replica's *turn*: one thread steps a batch of inputs, flushes once, sends, hands the log its writes, applies and answers.
 //!
 //! ```text
-//!   take everything ──▶ step each ──▶ poll submitter, step each ──▶ flush ──▶ check ──▶ dispatch
-//!                                          ▲                                               │ a new leader, say
-//!                                          └───────────────────────────────────────────────┘
+//!   take everything ──▶ step each ──▶ poll submitter ──▶ flush ──▶ check ──▶ send ──▶ to the log ──▶ apply ──▶ answer
+//!                                          ▲                                  │ a new leader, say      │ may take long
+//!                                          └──────────────────────────────────┘                        └──▶ a pool
 //! ```
+//!
+//! Only entries whose work is [known to be short](crate::inline_apply) are applied in the turn, and it never waits for a sync. So a vote or a
+//! renewal waits for neither.
 //!
 //! A sender that finds it idle runs the batch itself ([`crate::combining_lock`]). Clients' writes come in [rounds](crate::open_round). While
 //! an entry is uncommitted, a leader lets the rounds of all members gather for the next one, by the same rule. Commit notices may wait for
@@ -16,8 +19,8 @@
 //!
 //! Invariants:
 //! - `CheckBeforeOutput`: the core's invariants are checked after each flush, before that flush's outputs or its read lease leave.
-//! - `DispatchOrder`: a batch's ungated outputs leave first: to the apply thread, because clients wait for that, and then to peers.
-//!   The disk gets its work last. Only a follower at which no request waits starts its sync before it applies entries inline.
+//! - `DispatchOrder`: a batch that has new entries sends them and starts their sync before it applies earlier ones, so that the two
+//!   overlap. Any other batch applies first, because clients wait for that.
 //! - `ApplyQueueOrder`: the apply thread gets items in the order in which the core emitted them, so an item also waits for the gates of
 //!   all earlier ones.
 //! - `OneAnswerPerRequest`: every client request gets exactly one answer, even when the node stops.

@@ -29,6 +29,7 @@ use budget::memory::Buffer;
 use bytes::Bytes;
 use consensus::{GateQueue, StoreOp, WriteSeq};
 use disk::KeyedLog;
+use sim_hooks::planted;
 use storage::{Disk, LogOp, ReadLogError, WriteLogError};
 use tokio::sync::oneshot;
 use trace_spans::Tick;
@@ -179,6 +180,7 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
         self.release(journaled, None, budget);
         // The backlog may have added a compaction where the core has written nothing.
         if !is_journaled && (has_writes || must_flush || !ops.is_empty()) {
+            planted!(AnswerBeforeSync => self.release(self.written, None, budget));
             let synced_at = self.write(&ops)?;
             self.release(self.written, Some(synced_at), budget);
         }

@@ -17,8 +17,12 @@ pub(crate) type InlineCheck = fn(&[ApplyInput]) -> bool;
 /// How many keys and leases one inline batch may look up.
 const LOOKUPS_MAX: usize = 8;
 
-/// The same for a machine that [never blocks](Binding::NEVER_BLOCKS).
-const MEMORY_LOOKUPS_MAX: usize = 32;
+/// The same for a machine that [never blocks](Binding::NEVER_BLOCKS). It covers a full round of single writes, which takes a few hundred
+/// microseconds: nothing beside a heartbeat's interval, and less than the thread spends on sockets for them.
+const MEMORY_LOOKUPS_MAX: usize = 256;
+
+/// Such a machine copies this many bytes in the time of a lookup.
+const BYTES_PER_LOOKUP: usize = 512;
 
 /// A larger entry is never applied inline, and is not decoded to find out.
 const ENTRY_BYTES_MAX: usize = 16 << 10;
@@ -50,10 +54,11 @@ fn lookups_of<B: Binding>(Entry { kind, payload }: &Entry) -> Option<usize> {
     let mut input = Reader::new(payload.clone());
     WallTime::decode(&mut input).ok()?;
     let count = input.count(1).ok().filter(|count| *count <= lookups_max::<B>())?;
-    sum::<B>((0..count).map(|_| {
+    let lookups = sum::<B>((0..count).map(|_| {
         let Command { body, .. } = Command::decode(&mut input).ok()?;
         B::encoded_cost(body)
-    }))
+    }))?;
+    Some(if B::NEVER_BLOCKS { lookups.max(payload.len() / BYTES_PER_LOOKUP) } else { lookups })
 }
 
 /// Stops at the first part that is too much.

@@ -15,6 +15,8 @@ sim_hooks::bugs! {
     ThawRunsAbandonedCommands,
     /// A write whose client has left is proposed again, to a new leader or after a timeout
     RetryWithoutClient,
+    /// A replica acknowledges and answers a write before its log has synced it
+    AnswerBeforeSync,
     /// A write that has waited behind late entries is refused as busy, and takes effect all the same
     RefusedWriteRuns,
     /// A write that a long script has held up polls for the shard, and loses it to the next script again and again

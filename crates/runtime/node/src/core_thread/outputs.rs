@@ -1,4 +1,4 @@
-//! Sends a batch's outputs to the apply thread, the peers and the disk.
+//! Sends a batch's outputs to the peers, the disk and the machine.
 
 use std::sync::atomic::Ordering;
 
@@ -14,24 +14,28 @@ use crate::mailbox::BlockingBudget;
 use crate::shares::replication_share_of;
 
 impl<P: Driven> CoreThread<P> {
-    /// Sends the core's outputs to the apply thread, the peers and the disk (`DispatchOrder`).
+    /// Sends the core's outputs to the peers, the disk and the machine (`DispatchOrder`).
     pub(super) fn dispatch(&mut self, now: Now) {
         let are_notices_held =
             if self.out.actions.is_empty() { self.review_notices(now) } else { self.route_actions(now) };
-        if self.syncs_before_applying() {
-            self.outbox.flush();
-            scheduler::outside_round(|| self.mailboxes.disk.post_all(self.disk.drain(..)));
-            return self.send_to_apply(now);
+        if self.disk.is_empty() {
+            let must_bulk_wait = are_notices_held || self.is_about_to_answer();
+            self.send_to_apply(now);
+            return if must_bulk_wait { self.outbox.flush_control() } else { self.outbox.flush() };
         }
-        let must_bulk_wait = are_notices_held || self.is_about_to_answer();
-        self.send_to_apply(now);
-        if must_bulk_wait {
-            self.outbox.flush_control();
+        if !self.apply.is_empty() && self.needs_own_sync() {
+            // A scheduler round would put the sockets and the wake-up off until its end, and so behind the applying.
+            scheduler::outside_round(|| self.replicate());
         } else {
-            self.outbox.flush();
+            self.replicate();
         }
+        self.send_to_apply(now);
+    }
+
+    /// Sends the batch's frames, and hands its writes to the log.
+    fn replicate(&mut self) {
+        self.outbox.flush();
         match self.budget {
-            _ if self.disk.is_empty() => {}
             BlockingBudget::Long => self.mailboxes.disk.pass(self.disk.drain(..), self.budget),
             _ if self.needs_own_sync() => self.mailboxes.disk.post_all(self.disk.drain(..)),
             // Writes for the journal are handed over by this thread.
@@ -62,21 +66,8 @@ impl<P: Driven> CoreThread<P> {
             && self.disk.iter().any(|input| matches!(input, DiskInput::Write { .. }))
     }
 
-    /// Whether this follower starts the sync of new entries before it applies earlier ones inline. The leader waits for that sync, and
-    /// the applying then overlaps it.
-    fn syncs_before_applying(&self) -> bool {
-        !self.was_leading
-            && self.budget == BlockingBudget::Short
-            && !self.apply.is_empty()
-            && self.waiters.writes() == 0
-            && !self.waiters.has_awaiting_apply()
-            && self.needs_own_sync()
-            && self.mailboxes.apply.admits(self.budget)
-            && (self.can_apply_inline)(&self.apply)
-    }
-
     /// Whether this thread is about to apply entries inline and answer local clients, so that bulk frames should wait
-    /// (`ClientsBeforePeers`). Never if the batch has work for the disk: then there are new entries, which peers need at once.
+    /// (`ClientsBeforePeers`). Never if the batch has written to the log: then there are new entries, which peers need at once.
     pub(super) fn is_about_to_answer(&self) -> bool {
         let Some(ApplyInput::Committed { first, .. }) = self.apply.first() else { return false };
         self.was_leading
@@ -92,7 +83,7 @@ impl<P: Driven> CoreThread<P> {
         if self.apply.is_empty() {
             return;
         }
-        if self.waiters.writes() > 0 {
+        if self.waiters.writes() > 0 || self.waiters.has_awaiting_apply() {
             self.commit_times.note(now.mono, &self.apply);
         }
         match self.budget {

@@ -657,7 +657,7 @@ fn peers_wait_only_for_an_answer_that_is_about_to_be_given() {
 
 /// `DispatchOrder`.
 #[test]
-fn a_follower_wakes_its_disk_before_it_applies_unless_a_client_waits() {
+fn the_sync_of_new_entries_starts_before_earlier_ones_are_applied() {
     let first_worker = |change: fn(&mut CoreThread<Scripted>)| {
         let (mut thread, (report, reports)) = (thread(), mpsc::channel());
         Reporter { name: "disk", report: report.clone() }.attach(&thread.mailboxes.disk);
@@ -675,10 +675,9 @@ fn a_follower_wakes_its_disk_before_it_applies_unless_a_client_waits() {
         it.waiters.add_write(1, WriteReply::Client(oneshot::channel().0.into(), None), trace_spans::Tick(0));
     };
     assert_eq!(first_worker(|_| ()), "disk");
-    assert_eq!(first_worker(with_a_client), "apply");
-    assert_eq!(first_worker(|it| it.was_leading = true), "apply");
-    assert_eq!(first_worker(|it| it.apply.push(committed(2, put(1 << 20)))), "apply");
-    assert_eq!(first_worker(|it| it.shared.uses_journal.store(true, Ordering::Relaxed)), "apply");
+    assert_eq!(first_worker(with_a_client), "disk");
+    assert_eq!(first_worker(|it| it.was_leading = true), "disk");
+    assert_eq!(first_worker(|it| it.shared.uses_journal.store(true, Ordering::Relaxed)), "disk");
 }
 
 /// A worker that reports its name when it is run, or when its pool would wake a thread.
