@@ -14,7 +14,7 @@ use crate::audit;
 use crate::driven::Driven;
 use crate::inputs::{CoreInput, Mailboxes, Question, QuestionReply};
 use crate::mailbox::BlockingBudget;
-use crate::shared::{LAG, NOTICE, Notice, POSITION, SERVICE_CALL, ServiceCall, Shared};
+use crate::shared::{LAG, NOTICE, Notice, POSITION, Shared};
 
 /// Routes each frame on the reader thread of its connection.
 pub(crate) struct FrameRouter<P: Driven> {
@@ -85,13 +85,6 @@ impl<P: Driven> FrameRouter<P> {
                 }
                 Frame::Answer { id, body } if body == PROBE => {
                     rtt::answered(&self.shared.metrics.peers.of(from), id, self.shared.clock.mono());
-                }
-                Frame::Answer { id: SERVICE_CALL, mut body } => {
-                    let Ok(id) = body.try_get_u64_le() else { continue };
-                    let call = ServiceCall { request: body, from, id };
-                    if self.shared.service().as_ref().is_none_or(|service| service.try_send(call).is_err()) {
-                        self.peers.send_control(from, answer_frame(id, &Bytes::new()));
-                    }
                 }
                 Frame::Answer { id: NOTICE, mut body } => {
                     let Ok(channel) = body.try_get_u8() else { continue };

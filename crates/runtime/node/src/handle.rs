@@ -6,7 +6,6 @@ mod mirror;
 mod notices;
 mod old_disk;
 mod reconfigure;
-mod service_calls;
 mod tap;
 
 use std::fmt;

@@ -72,20 +72,7 @@ impl Clock {
     }
 }
 
-/// A request for a service travels as an *answer* frame with this id, which no question has; its body starts with the real id.
-/// A released member ignores such a frame, whereas it closes the connection on a question that it does not know.
-pub(crate) const SERVICE_CALL: u64 = u64::MAX;
-
-/// A request from a service in another member.
-#[derive(Debug)]
-pub struct ServiceCall {
-    /// What the service sent.
-    pub request: Bytes,
-    pub(crate) from: NodeId,
-    pub(crate) id: u64,
-}
-
-/// A notice travels as an answer frame too, for the same reason. Its body starts with the number of its channel.
+/// A notice travels as an *answer* frame with this id, which no question has. Its body starts with the number of its channel.
 pub(crate) const NOTICE: u64 = u64::MAX - 1;
 
 /// So does the slot up to which a replica holds committed entries durably.
@@ -159,7 +146,6 @@ pub(crate) struct Shared {
     /// Set by a panic. No worker starts another batch then.
     is_halted: AtomicBool,
     status: Mutex<Status>,
-    service: Mutex<Option<mpsc::Sender<ServiceCall>>>,
     channels: Mutex<BTreeMap<u8, mpsc::Sender<Notice>>>,
     /// The last known leader. It stays set while there is none.
     last_leader: Mutex<Option<NodeId>>,
@@ -212,7 +198,6 @@ impl Shared {
             time_ms: AtomicI64::new(i64::MIN),
             is_halted: AtomicBool::new(false),
             status: Mutex::new(status),
-            service: Mutex::default(),
             channels: Mutex::default(),
             last_leader: Mutex::default(),
             timers: OnceLock::new(),
@@ -266,11 +251,6 @@ impl Shared {
     /// The core's status as of its last batch.
     pub(crate) fn status(&self) -> MutexGuard<'_, Status> {
         lock(&self.status)
-    }
-
-    /// Where the requests of other members' services go.
-    pub(crate) fn service(&self) -> MutexGuard<'_, Option<mpsc::Sender<ServiceCall>>> {
-        lock(&self.service)
     }
 
     /// Where the notices of other members go, by channel.
