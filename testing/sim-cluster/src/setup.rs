@@ -209,6 +209,12 @@ impl Setup {
             let calls = rng_of(self.seed, "calls of sagas").between(1, workloads::sagas::HELD);
             flags.push(format!("--saga-calls-per-destination={calls}"));
         }
+        // So that finished sagas are reduced to their outcomes. The dialogue and the forks look at records much later.
+        let reads_records = self.has_service("coordinator-api") || self.has(Feature::Forks);
+        let forgets_ids = self.has_service(crate::old_ids::SERVICE);
+        if self.has(Feature::Knobs) && self.has_service("sagas") && !reads_records && !forgets_ids {
+            flags.push("--saga-retention=15".to_owned());
+        }
         flags.extend(self.forks.flags());
         flags
     }

@@ -50,8 +50,14 @@ impl Workload for Sagas {
         let statuses = cluster.read_everywhere("default", |member| final_statuses(member, &submitted))?;
         register_everywhere(cluster.addresses("default"), service)?;
         queue::check(cluster.addresses("default"))?;
-        let calls = lock(&calls).clone();
-        Ok(History { submitted, calls, statuses })
+        let first_calls = std::mem::take(&mut *lock(&calls));
+        // The oldest saga is the most likely to have lost its record, and must still be known by its gid.
+        if let Some(&oldest) = submitted.iter().find(|number| !is_refused(**number)) {
+            eventually(|| submit(cluster.addresses("default")[0], service, oldest))?;
+            std::thread::sleep(PAUSE);
+            ensure!(!lock(&calls).contains_key(&oldest), "saga {oldest} runs again when it is repeated");
+        }
+        Ok(History { submitted, calls: first_calls, statuses })
     }
 
     fn check(history: &History) -> anyhow::Result<String> {

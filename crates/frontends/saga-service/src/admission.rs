@@ -27,6 +27,8 @@ const SHARE_EVERY: Duration = Duration::from_millis(100);
 const SHARED_MAX: usize = 1024;
 /// The estimates of a leader that has fallen silent refuse nothing after this long.
 const HEARD_FOR: Duration = Duration::from_secs(1);
+/// The mean time to store an answer follows about this many of the latest.
+const SMOOTHING: u32 = 16;
 /// A burst, or the backlog that a new leader takes over, is usually worked off sooner.
 const QUEUE_AGE_MAX: Duration = Duration::from_secs(10);
 /// Refusals keep the queue young, so they are reported too. That must last from one look of the monitoring to its next.
@@ -35,6 +37,8 @@ const REFUSAL_REPORTED_FOR: Duration = Duration::from_secs(30);
 pub(crate) struct Admission {
     /// Empty unless this member leads.
     pub queue: CallQueue,
+    /// The mean time from an answer until it is stored, and the saga's next call can be queued.
+    store_time: Mutex<Duration>,
     heard: Mutex<Option<Heard>>,
     refused: Counter,
     last_refusal: Mutex<Option<(Instant, Overloaded)>>,
@@ -59,9 +63,9 @@ impl Admission {
 
     pub(crate) fn admit(&self, saga: &Transaction, time_limit: Duration) -> Result<(), Overloaded> {
         if self.queue.has_backlog() {
-            return self
-                .queue
-                .read(|scheduler, now| saga.admit(time_limit, &|lane| scheduler.estimate(now, lane)));
+            return self.queue.read(|scheduler, now| {
+                saga.admit(time_limit, &|lane| self.with_store_time(scheduler.estimate(now, lane)))
+            });
         }
         match &*lock(&self.heard) {
             Some(Heard { at, estimates }) if at.elapsed() < HEARD_FOR => {
@@ -79,6 +83,11 @@ impl Admission {
         reached!("a saga is refused because it could not finish in time");
         self.refused.add(1);
         *lock(&self.last_refusal) = Some((Instant::now(), refusal.clone()));
+    }
+
+    pub(crate) fn count_store_time(&self, took: Duration) {
+        let mut mean = lock(&self.store_time);
+        *mean = (*mean * (SMOOTHING - 1) + took) / SMOOTHING;
     }
 
     /// The leader's part. It never returns.
@@ -122,10 +131,16 @@ impl Admission {
     fn new(limits: Limits) -> Admission {
         Admission {
             queue: CallQueue::new(limits),
+            store_time: Mutex::default(),
             heard: Mutex::default(),
             refused: Counter::default(),
             last_refusal: Mutex::default(),
         }
+    }
+
+    /// A step is a call and a write. With slow disks or busy members, the writes take much of a saga's time.
+    fn with_store_time(&self, estimate: Estimate) -> Estimate {
+        Estimate { call_time: estimate.call_time + *lock(&self.store_time), ..estimate }
     }
 
     fn hear(&self, estimates: Vec<(Destination, Estimate)>) {
@@ -134,7 +149,10 @@ impl Admission {
 
     fn estimates(&self) -> Vec<(Destination, Estimate)> {
         let mut estimates: Vec<_> = self.queue.read(|scheduler, now| {
-            scheduler.estimates(now).map(|(destination, estimate)| (destination.clone(), estimate)).collect()
+            scheduler
+                .estimates(now)
+                .map(|(destination, estimate)| (destination.clone(), self.with_store_time(estimate)))
+                .collect()
         });
         estimates.cold_sort_by(|(_, a), (_, b)| b.wait.cmp(&a.wait));
         estimates.truncate(SHARED_MAX);
@@ -177,6 +195,19 @@ mod tests {
     use crate::tests::transaction;
 
     const LIMIT: Duration = Duration::from_secs(10);
+
+    #[sim_test::test]
+    async fn slow_writes_leave_a_saga_less_time_to_wait() {
+        let leader = Admission::new(Limits::for_destination(1));
+        let saga = transaction("saga", 1, json!({}), Status::Submitted);
+        let _places = [(); 2].map(|()| leader.queue.enter(saga.call_for(Target::Forward(0))));
+        sleep(Duration::from_secs(2)).await;
+        assert!(leader.admit(&saga, LIMIT).is_ok());
+        for _ in 0..100 {
+            leader.count_store_time(LIMIT / 2);
+        }
+        assert!(leader.admit(&saga, LIMIT).is_err());
+    }
 
     #[sim_test::test]
     async fn a_follower_judges_as_its_leader_does_until_that_falls_silent() {

@@ -188,8 +188,10 @@ impl Driver {
         if is_fresh && let (transaction, None) = self.records.plan_update(gid, Writer::Driver, &change)? {
             return Ok(transaction);
         }
+        let began_at = Instant::now();
         let (transaction, has_changed) = self.records.update(gid, Writer::Driver, &change).await?;
         if has_changed {
+            self.shared.admission.count_store_time(began_at.elapsed());
             self.shared.stats.count_change(&transaction);
         }
         Ok(transaction)

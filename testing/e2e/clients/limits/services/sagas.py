@@ -27,14 +27,14 @@ DESTINATIONS = 9
 CALLS = 512
 DESTINATION_CALLS = 64
 STEPS = 3
-STEP_SECONDS = 0.5
-TIMEOUT_SECONDS = 6
+STEP_SECONDS = 1
+TIMEOUT_SECONDS = 10
 # The sagas a second that one destination's calls can finish.
 CAPACITY = DESTINATION_CALLS / (STEPS * STEP_SECONDS)
 # As multiples of the capacity, one after the other.
 LOADS = (0.5, 1.5, 3)
 # The sagas of the first seconds of each load find a shorter queue, and are not counted.
-WARM_UP_SECONDS, COUNTED_SECONDS = 6, 10
+WARM_UP_SECONDS, COUNTED_SECONDS = 8, 12
 USEFUL_SHARE_MIN = 0.6
 
 
