@@ -42,6 +42,7 @@ pub const ALGORITHMS: &[&str] = &[
     "eventual",
     "locks",
     "saga",
+    "saga-queue",
     "balancer",
     "archive",
     "queue",

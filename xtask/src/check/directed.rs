@@ -32,6 +32,7 @@ const RUNS: &[(Aim, &str)] = &[
     (Aim::Faults, "$sim-cluster --seeds 24 --service hung-backends"),
     (Aim::Faults, "$sim-cluster --seeds 12 --service hung-holders"),
     (Aim::Faults, "$sim-cluster --seeds 12 --service wrong-clock"),
+    (Aim::Faults, "$sim-cluster --seeds 15 --service old-ids"),
     (Aim::Faults, "$sim-cluster --seeds 50 --mirror"),
     (Aim::Faults, "$sim-cluster --seeds 30 --service hung-transactions"),
     (Aim::Faults, "$sim-cluster --seeds 15 --service system-quota"),

@@ -78,6 +78,7 @@ fn simulations() -> Vec<Vec<Row>> { vec![
     guarding("sim-algorithms", [
         full("bugbank/algorithms", MIN).runs("cargo test -p sim-algorithms -- --ignored --nocapture").guards("crates/algorithms"),
         full("seeds/attacks", 5 * MIN).calls(simulation::check_attacks).on(Simulator).guards("proof-of-work"),
+        full("seeds/saga-queue", MIN).runs("$sim --protocol saga-queue --seeds 10000").guards("saga-core"),
         full("seeds/tx-recovery", MIN).runs("$sim --protocol tx-recovery --seeds 10000").guards("transaction-recovery"),
         full("seeds/eventual", 5 * MIN).runs("$sim --protocol eventual --seeds 10000")
             .runs("cargo test -p anti-entropy -- --ignored --nocapture").guards("anti-entropy"),
@@ -243,7 +244,9 @@ fn services() -> Vec<Vec<Row>> { vec![
         full("transactions/bank", 6 * MIN).runs("$e2e transactions bank"),
         full("transactions/forks", 6 * MIN).runs("$e2e fork-drill")
             .guards("crates/recovery quorum-repair clients/python testing/e2e/clients/forks testing/e2e/src/fork_drill.rs"),
-        full("transactions/once", 5 * MIN).runs("$e2e once-drill").needs(&[Package("libfaketime")])
+        full("transactions/once-upgrade", 3 * MIN).runs("$e2e once-drill --released $latest").needs(&[Package("libfaketime")])
+            .guards("clients/python testing/e2e/clients/forks testing/e2e/src/fork_drill.rs"),
+        full("transactions/once", 7 * MIN).runs("$e2e once-drill").needs(&[Package("libfaketime")])
             .guards("crates/recovery clients/python testing/e2e/clients/forks testing/e2e/src/fork_drill.rs"),
         full("transactions/outbox-bank", 6 * MIN).runs("$e2e transactions outbox-bank").needs(&[GO]).guards("clients/"),
         full("speed/outbox", 12 * MIN).runs("$e2e transactions outbox-load --althing $release"),
@@ -378,7 +381,9 @@ fn operations() -> Vec<Vec<Row>> { vec![
         full("login/faults", 3 * MIN).runs("$e2e login restore without-quorum outbound"),
     ]),
     guarding("crates/machines crates/stores storage journal disk node transport", [
-        gate("released", 25 * S).runs("$e2e released").sharing(FixedPorts),
+        gate("released/etcd", 25 * S).runs("$e2e released").sharing(FixedPorts),
+        gate("released/services", 90 * S).runs("$e2e released services").sharing(FixedPorts).guards("crates/recovery crates/frontends"),
+        gate("released/markers", 15 * S).runs("$e2e released markers").guards("transaction-service"),
         full("upgrade/rights", 2 * MIN).runs("$e2e rights --released $latest"),
         full("upgrade/latest", 10 * MIN).runs("$e2e upgrade --released $latest services etcd"),
         full("upgrade/mirrored", 10 * MIN).runs("$e2e upgrade --released $latest mirrored").guards("crates/recovery lock-service transaction-service transaction-contract transaction-sql transaction-outbox")
