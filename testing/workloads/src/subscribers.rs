@@ -157,7 +157,8 @@ impl Subscribers {
     fn check_doctor(&self) -> anyhow::Result<()> {
         std::thread::sleep(DOCTOR_EVERY);
         let report = self.admin.output("doctor --json")?;
-        for cause in ["refuse the outbox's messages", "the outbox is behind", "the outbox has set aside"] {
+        for cause in ["do not take the outbox's messages", "the outbox is behind", "the outbox has set aside"]
+        {
             ensure!(report.contains(cause), "doctor does not say {cause:?}");
         }
         let work = self.admin.output("work list --kind delivery")?;

@@ -1,14 +1,12 @@
 //! Lets the transaction coordinator's outbox call the subscribers of topics.
 
-mod legacy;
-
 use std::sync::Arc;
 
 use etcd_machine::{Scope, Verb};
 use http::StatusCode;
 use saga_core::{Answer, Limits, Priority};
 use secret::SecretUrl;
-use service_kit::outbox::{Call, CallError, Destination, Outlet, Payload, Queued, Topics};
+use service_kit::outbox::{Call, CallError, Topics};
 use service_kit::topics::{TOPIC_CHARS_MAX, Topic};
 use service_kit::{ApiError, Host, Identity};
 use serving::routes::Pending;
@@ -46,9 +44,8 @@ impl TopicOutlet {
     }
 }
 
-impl Outlet for TopicOutlet {
-    fn admit(&self, identity: &Identity, destination: &Destination, _: &Payload) -> Result<(), ApiError> {
-        let topic = topic_of(destination)?;
+impl Topics for TopicOutlet {
+    fn admit(&self, identity: &Identity, topic: &str) -> Result<(), ApiError> {
         if !(1..=TOPIC_CHARS_MAX).contains(&topic.chars().count()) {
             return Err(ApiError::invalid(format_args!(
                 "publish needs a topic of 1 to {TOPIC_CHARS_MAX} characters"
@@ -56,21 +53,11 @@ impl Outlet for TopicOutlet {
         }
         identity.require_in(&Scope::Sagas, Verb::Write, topic.as_bytes())?;
         if Topic::read_local(&self.host.system()?, topic)?.subscribers.is_empty() {
-            return Err(no_subscribers(topic));
+            return Err(ApiError::not_found(format_args!("the topic {topic:?} has no subscribers")));
         }
         Ok(())
     }
 
-    fn deliver<'a>(
-        &'a self,
-        destination: &'a Destination,
-        batch: &'a [Queued],
-    ) -> Pending<'a, Result<(), ApiError>> {
-        Box::pin(async move { legacy::deliver(&self.host.system()?, topic_of(destination)?, batch).await })
-    }
-}
-
-impl Topics for TopicOutlet {
     fn check_url<'a>(&'a self, url: &'a SecretUrl) -> Pending<'a, Result<(), ApiError>> {
         Box::pin(commands::check_url(&self.host, url))
     }
@@ -102,17 +89,6 @@ fn queued(call: Call<'_>) -> saga_core::Call {
     let address = call.subscriber.url.host_and_port().to_owned();
     let destination = saga_core::Destination { user: call.message.owner.clone(), address };
     saga_core::Call { destination, priority: Priority::New, calls_left: 1 }
-}
-
-fn topic_of(destination: &Destination) -> Result<&str, ApiError> {
-    match destination {
-        Destination::Topic(topic) => Ok(topic),
-        other => Err(ApiError::internal(format_args!("{other} is no topic"))),
-    }
-}
-
-fn no_subscribers(topic: &str) -> ApiError {
-    ApiError::not_found(format_args!("the topic {topic:?} has no subscribers"))
 }
 
 pub(crate) fn to_api(error: DtmError) -> ApiError {

@@ -95,18 +95,6 @@ pub(crate) struct BranchRequest {
 }
 
 impl TransRequest {
-    /// A message for all subscribers of a topic at once, so that one that fails delays no other.
-    pub(crate) fn of_message(gid: &str, topic: &str, payload: &str) -> TransRequest {
-        TransRequest {
-            gid: gid.to_owned(),
-            trans_type: TransType::Msg.name().to_owned(),
-            steps: vec![StepUrls { action: format!("{TOPIC_SCHEME}{topic}").into(), ..StepUrls::default() }],
-            payloads: vec![Some(payload.to_owned())],
-            concurrent: true,
-            ..TransRequest::default()
-        }
-    }
-
     pub(crate) fn gid(&self) -> Result<&str, DtmError> {
         checked_id("gid", &self.gid)
     }

@@ -13,7 +13,7 @@ use http::{Method, Request, StatusCode};
 use saga_service::{Dtm, Settings, TopicOutlet};
 use serde_json::{Value, json};
 use service_kit::fork::{OpenWork, ResumeAction};
-use service_kit::outbox::{Call, Destination, Message, Outlet, Queued, Topics};
+use service_kit::outbox::{Call, Message, Topics};
 use service_kit::testing::{TestCluster, call};
 use service_kit::topics::{Subscriber, Topic};
 use service_kit::{Identity, Route, RouteTable, json};
@@ -206,22 +206,6 @@ async fn a_message_fans_out_to_a_topic_after_its_check_back() {
 
     assert_eq!(call(test.table(), Method::DELETE, "/api/dtmsvr/topic/t", &Value::Null).await.0, 200);
     assert_eq!(test.get("queryKV?cat=topics&key=t").await["kv"], json!([]));
-}
-
-#[sim_test::test]
-async fn a_message_of_cluster_version_3_is_not_taken_until_its_topic_has_a_subscriber() {
-    let test = Test::start().await;
-    let (outlet, destination) = (test.outlet(), Destination::Topic("t".to_owned()));
-    let message = message("{}");
-    let batch = [Queued { origin: 1, position: "1".to_owned(), message }];
-    assert!(outlet.deliver(&destination, &batch).await.unwrap_err().message.contains("has no subscribers"));
-
-    test.get(&format!("subscribe?topic=t&url={}", test.url("ok"))).await;
-    for _ in 0..2 {
-        outlet.deliver(&destination, &batch).await.unwrap();
-        test.until("t.1", "succeed").await;
-    }
-    assert_eq!(test.operations().len(), 1);
 }
 
 #[sim_test::test]

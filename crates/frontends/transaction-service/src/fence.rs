@@ -1,6 +1,6 @@
 //! The epoch row, which fences off earlier leaders and counts the current leader's writes.
 
-use etcd_machine::{Compare, Revision, TxnRequest};
+use etcd_machine::{Compare, CompareResult, CompareTarget, Revision, TxnRequest};
 use serde::{Deserialize, Serialize};
 use service_kit::fork::{self, Fork};
 use service_kit::{ApiError, Host, Store, ops};
@@ -74,6 +74,13 @@ impl Fence {
             }
             _ => Err(ApiError::unavailable("the leader is changing")),
         }
+    }
+
+    /// Holds until this epoch writes, a later one begins, or the cluster forks.
+    pub fn unchanged(&self) -> Vec<Compare> {
+        let is_this =
+            ops::compare(rows::EPOCH, CompareResult::Equal, CompareTarget::Value(rows::encode(self)));
+        vec![is_this, self.no_later_fork()]
     }
 
     /// A record that was written after a fork would not be held.

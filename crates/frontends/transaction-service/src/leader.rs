@@ -82,7 +82,7 @@ impl Leader {
         let (_alive, lifetime) = watch::channel(());
         let term = Arc::new(Term::new(self, store.clone(), fence.clone(), writer, lifetime));
         twins::check_before_taking_over(&term).await?;
-        let mut appender = Appender::load(term.outbox.clone()).await?;
+        let mut appender = Appender::load(term.outbox.clone(), fence.unchanged()).await?;
         let in_doubt_below = store.in_doubt_below()?;
         for row in open {
             let Ok(mut record) = decode_open(&term, &row).inspect_err(|error| tracing::error!("{error}"))

@@ -43,7 +43,7 @@ pub enum Destination {
 pub enum Payload {
     /// Text, which may be JSON.
     Text(String),
-    /// Needs `Feature::OutboxRetries`.
+    /// Bytes.
     Binary {
         /// Any bytes.
         #[serde(rename = "base64", serialize_with = "encode_base64", deserialize_with = "decode_base64")]
@@ -109,7 +109,7 @@ pub struct Message {
     /// For a stream: how many entries it keeps.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_len: Option<u64>,
-    /// For a topic: the messages of one key keep their order. This field and the following ones need `Feature::Subscriptions`.
+    /// For a topic: the messages of one key keep their order.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// For a topic: the `Content-Type` that its sender has chosen.
@@ -118,7 +118,7 @@ pub struct Message {
     /// For a topic: the span that has published it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trace: Option<Box<trace_spans::Context>>,
-    /// For a topic or a stream. They need `Feature::OutboxRetries`.
+    /// For a topic or a stream.
     #[serde(default, skip_serializing_if = "Headers::is_empty")]
     pub headers: Headers,
 }
@@ -143,13 +143,18 @@ pub struct Queued {
     pub message: Message,
 }
 
-/// Delivers to one kind of destination.
+/// Delivers to streams and lists.
 pub trait Outlet: Send + Sync {
     /// Judges a message before its transaction commits.
     ///
     /// # Errors
     /// The caller may not publish there, or the message could not be delivered.
-    fn admit(&self, identity: &Identity, destination: &Destination, body: &Payload) -> Result<(), ApiError>;
+    fn admit(&self, identity: &Identity, destination: &Destination) -> Result<(), ApiError>;
+
+    /// Refuses a destination that is known not to keep its messages.
+    fn check<'a>(&'a self, _destination: &'a Destination) -> BoxFuture<'a, Result<(), ApiError>> {
+        Box::pin(async { Ok(()) })
+    }
 
     /// Durably takes the oldest undelivered messages of a destination. They may be offered again after an error or a change of leader,
     /// and must then have no second effect.
@@ -165,8 +170,14 @@ pub trait Outlet: Send + Sync {
     }
 }
 
-/// Delivers to the subscribers of topics. As an [`Outlet`], it takes the messages of cluster version 3.
-pub trait Topics: Outlet {
+/// Delivers to the subscribers of topics.
+pub trait Topics: Send + Sync {
+    /// Judges a message before its transaction commits.
+    ///
+    /// # Errors
+    /// The caller may not publish there, or the topic has no subscribers.
+    fn admit(&self, identity: &Identity, topic: &str) -> Result<(), ApiError>;
+
     /// Refuses a URL that may not be called.
     fn check_url<'a>(&'a self, url: &'a SecretUrl) -> BoxFuture<'a, Result<(), ApiError>>;
 

@@ -19,9 +19,10 @@ pub const TOPICS: &str = "dtm/topics/";
 pub const TOPIC_CHARS_MAX: usize = 64;
 /// The longest time-out of a subscriber.
 pub const TIMEOUT_SECONDS_MAX: u32 = 600;
+/// A subscriber's time-out, unless it has its own. A webhook often does its work before it answers, and a call that times out is repeated.
+pub const TIMEOUT_SECONDS_DEFAULT: u32 = 30;
 
 const VERSION: u32 = 1;
-const TIMEOUT_SECONDS_DEFAULT: u32 = 3;
 /// A message of dtm's API has a branch for each subscriber, and at most this many branches.
 const SUBSCRIBERS_MAX: usize = 256;
 const SUBSCRIBER_BYTES_MAX: usize = 2048;
@@ -49,8 +50,6 @@ struct Row {
 }
 
 /// One subscription, as it is stored. Its options apply to the outbox's messages; those of dtm's own API keep dtm's rules.
-///
-/// The fields from `accept` on need `Feature::OutboxCursors`, and those from `name` on need `Feature::Subscriptions`.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Subscriber {
     /// What is called.

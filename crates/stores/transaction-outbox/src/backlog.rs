@@ -16,12 +16,12 @@ use transaction_contract::row::now_ms;
 use crate::entry::{self, Entry};
 use crate::log::{Amount, SKIPPED_MAX, TooManySkipped};
 use crate::logs::{OpenLog, Progress};
-use crate::{Outbox, legacy, relay};
+use crate::{Outbox, relay};
 
 /// What is read between two pauses.
 const PAGE_BYTES: usize = 256 << 10;
 
-/// What is shown at a time. It is all that a destination of cluster version 3 could hold.
+/// What is shown at a time.
 const SHOWN_MESSAGES_MAX: usize = 10_000;
 const SHOWN_BYTES_MAX: usize = 8 << 20;
 
@@ -92,15 +92,8 @@ impl Outbox {
 
     /// Only the destinations for which messages wait.
     pub fn backlogs(&self) -> BTreeMap<Destination, Backlog> {
-        let mut backlogs = self.legacy.backlogs();
-        for open in self.logs().iter() {
-            let (backlog, log) = (backlogs.entry(open.log.destination.clone()).or_default(), of_log(open));
-            backlog.messages += log.messages;
-            backlog.bytes += log.bytes;
-            backlog.age = log.age;
-            backlog.failure = backlog.failure.take().or(log.failure);
-            backlog.subscribers = log.subscribers;
-        }
+        let mut backlogs =
+            BTreeMap::from_iter(self.logs().iter().map(|open| (open.log.destination.clone(), of_log(open))));
         backlogs.retain(|_, backlog| backlog.messages > 0);
         backlogs
     }
@@ -144,9 +137,6 @@ pub fn messages<'a>(
 ) -> BoxFuture<'a, Result<MessagePage, ApiError>> {
     Box::pin(async move {
         let (mut shown, mut bytes) = (Vec::new(), 0);
-        if subscriber.is_none() && from.is_none() {
-            shown.extend(outbox.legacy.messages(destination).into_iter().map(|queued| queued.message));
-        }
         let mut pages = Pages {
             outbox,
             destination,
@@ -179,17 +169,6 @@ pub fn discard<'a>(
             _ => 0,
         };
         let readers = readers(outbox, destination, subscriber)?;
-        let older = match (subscriber, selection) {
-            (Some(_), _) => 0,
-            (None, Selection::All) => legacy::discard(outbox, destination, None).await?,
-            (None, Selection::Id(id)) => legacy::discard(outbox, destination, Some(id)).await?,
-            (None, Selection::Next) => match outbox.legacy.messages(destination).first() {
-                Some(next) => {
-                    return Ok(legacy::discard(outbox, destination, Some(&next.message.id)).await? as u64);
-                }
-                None => 0,
-            },
-        };
         let mut pages = Pages { outbox, destination, readers, from: 0 };
         let count = match selection {
             Selection::All => pages.pass(|open, reader| Ok(open.log.pass_all(reader)))?,
@@ -213,7 +192,7 @@ pub fn discard<'a>(
         if count > 0 {
             outbox.coordinator.save_logs(vec![destination.clone()]).await;
         }
-        Ok(unreadable + older as u64 + count)
+        Ok(unreadable + count)
     })
 }
 

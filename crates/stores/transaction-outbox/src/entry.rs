@@ -14,7 +14,7 @@ use crate::rows;
 /// A message that was read from a log.
 pub struct Entry {
     pub index: u64,
-    /// When its transaction committed, since 1970. Below cluster version 5 it is when the transaction began.
+    /// When its transaction committed, since 1970. In a row from before cluster version 5, it is when the transaction began.
     pub committed_ms: u64,
     pub published: Published,
 }
@@ -66,7 +66,7 @@ impl Row {
     }
 }
 
-pub fn put(index: u64, published: Published, committed_ms: Option<u64>) -> RequestOp {
+pub fn put(index: u64, published: Published, committed_ms: u64) -> RequestOp {
     let Published { queued: Queued { origin, position, message }, transaction, sequence } = published;
     let Message { id, destination, body, owner, max_len, key, content_type, trace, headers } = message;
     let row = Row {
@@ -81,7 +81,7 @@ pub fn put(index: u64, published: Published, committed_ms: Option<u64>) -> Reque
         key,
         content_type,
         trace,
-        committed_ms,
+        committed_ms: Some(committed_ms),
         headers,
     };
     ops::put(rows::message(&destination, index), rows::encode(&row))

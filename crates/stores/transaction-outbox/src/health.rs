@@ -16,6 +16,8 @@ use crate::{Backlog, Outbox, held, work};
 const FAILING_FOR_MAX: Duration = Duration::from_secs(15);
 /// As in the alert on the oldest message.
 pub(super) const AGE_MAX: Duration = Duration::from_secs(60);
+/// The command that shows each receiver's backlog and error.
+const LIST: &str = "althing work list --kind delivery";
 /// A condition names so many receivers.
 const NAMED_MAX: usize = 5;
 /// So many subscriptions have series of their own.
@@ -78,12 +80,8 @@ pub fn report_health(outbox: &Outbox, report: &mut Report) {
         let advice = "a refused publish names the destination; `althing tx outbox discard` drops its log";
         report.add(Condition::critical("outbox_unreadable", cause, advice).about("delivery", ""));
     }
-    let mut warn = |name: &'static str, cause: String, receivers: BTreeSet<String>| {
-        report.add(
-            Condition::warning(name, cause, "althing work list --kind delivery")
-                .about("delivery", "")
-                .naming(listed(&receivers)),
-        );
+    let mut warn = |name: &'static str, cause: String, advice: &str, receivers: BTreeSet<String>| {
+        report.add(Condition::warning(name, cause, advice).about("delivery", "").naming(listed(&receivers)));
     };
     let mut backlogs = outbox.backlogs();
     backlogs.retain(|_, backlog| is_stalled(backlog) || backlog.age > Some(AGE_MAX));
@@ -94,25 +92,28 @@ pub fn report_health(outbox: &Outbox, report: &mut Report) {
     let stalled: Vec<u64> = backlogs.values().filter(|it| is_stalled(it)).map(|it| it.messages).collect();
     if !stalled.is_empty() {
         let cause = format!(
-            "destinations that refuse the outbox's messages: {}; messages that wait for them: {}",
+            "destinations that do not take the outbox's messages: {}; messages that wait for them: {}",
             stalled.len(),
             stalled.iter().sum::<u64>()
         );
         let names = all().filter(|(_, it)| is_stalled(it)).map(|(name, _)| name).collect();
-        warn("outbox_stalled", cause, names);
+        let advice = format!(
+            "`{LIST}` shows why; if a subscriber answers too late, raise its time-out with `althing subscription update --call-timeout`"
+        );
+        warn("outbox_stalled", cause, &advice, names);
     }
     let behind = || all().filter(|(_, it)| it.age > Some(AGE_MAX) && !is_stalled(it));
     let longest_wait = behind().filter_map(|(_, it)| it.age).max();
     planted!(OutboxHidesLag => let longest_wait = None);
     if let Some(age) = longest_wait {
         let cause = format!("the outbox is behind: a message has waited for {} s", age.as_secs());
-        warn("outbox_behind", cause, behind().map(|(name, _)| name).collect());
+        warn("outbox_behind", cause, LIST, behind().map(|(name, _)| name).collect());
     }
     let set_aside = outbox.set_aside_counts();
     if !set_aside.is_empty() {
         let cause = format!("messages that the outbox has set aside: {}", set_aside.values().sum::<usize>());
         let names = set_aside.keys().map(|it| format!("{} of {}", it.name, it.destination())).collect();
-        warn("outbox_set_aside", cause, names);
+        warn("outbox_set_aside", cause, LIST, names);
     }
 }
 

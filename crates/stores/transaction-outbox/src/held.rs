@@ -43,7 +43,7 @@ pub(crate) fn waits_for_operator(outbox: &Outbox, destination: &Destination) -> 
 }
 
 /// Refuses to deliver a message that is in doubt.
-pub(crate) fn check_message(outbox: &Outbox, queued: &Queued) -> Result<(), BranchError> {
+fn check_message(outbox: &Outbox, queued: &Queued) -> Result<(), BranchError> {
     if queued.origin != outbox.origin
         && is_held(outbox, &queued.message.destination).map_err(BranchError::unavailable)?
     {
@@ -66,11 +66,8 @@ pub fn has_held_messages(outbox: &Outbox, topic: &Destination) -> Result<bool, S
         return Ok(false);
     }
     let oldest = outbox.store.page_local(ops::prefix_range(rows::messages_of(topic)), 1)?;
-    let (_, legacy) = outbox.store.range_local(&ops::prefix_range(rows::OUTBOX))?;
-    let mut legacy = legacy.kvs.iter().flat_map(rows::decode::<Queued>);
     Ok(oldest.iter().flat_map(rows::decode::<MessageRow>).any(|row| row.origin != outbox.origin)
-        || set_aside::has_other_origin(outbox, topic)?
-        || legacy.any(|it| it.origin != outbox.origin && it.message.destination == *topic))
+        || set_aside::has_other_origin(outbox, topic)?)
 }
 
 /// Lets a topic's held messages leave.

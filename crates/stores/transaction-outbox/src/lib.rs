@@ -9,6 +9,7 @@
 //! refuses holds up that reader alone, or only its own key, until it is taken, set aside or discarded.
 
 mod backlog;
+mod conversion;
 mod coordinator;
 mod departure;
 mod entry;
@@ -16,7 +17,6 @@ mod frontier;
 mod headers;
 mod health;
 pub mod held;
-mod legacy;
 mod log;
 mod logs;
 mod pacing;
@@ -36,17 +36,17 @@ pub mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use etcd_machine::RequestOp;
+use etcd_machine::{Compare, RequestOp};
 use futures_util::future::BoxFuture;
 use http::StatusCode;
 use metrics::Counter;
 use secret::SecretUrl;
-use service_kit::outbox::{Destination, Message, Outlet, Queued, Topics};
-use service_kit::{ApiError, Feature, Host, Identity, Store, ops};
+use service_kit::outbox::{Destination, Message, Outlet, Topics};
+use service_kit::{ApiError, Host, Identity, Store};
 use sim_hooks::{knob, reached};
 use tokio::sync::{Notify, Semaphore};
 use transaction_contract::operation::Publication;
@@ -111,10 +111,6 @@ pub struct Outbox {
     delivered: Arc<Counter>,
     logs: Mutex<Logs>,
     unreadable: UnreadableLogs,
-    /// Whether every decision of this epoch appends its messages to logs.
-    began_with_logs: bool,
-    /// Whether an earlier leader has left a log. This member may learn of the cluster's version later than that one did.
-    has_inherited_logs: AtomicBool,
     /// That of the last fork before this epoch.
     fork_revision: AtomicI64,
     cursors_moved: Notify,
@@ -122,14 +118,12 @@ pub struct Outbox {
     /// The destinations whose logs have ended, and that have not been released.
     drained: Mutex<BTreeSet<Destination>>,
     has_drained: Notify,
-    legacy: legacy::Queues,
 }
 
 impl Outbox {
     /// An outbox that knows no message until [`Appender::load`]. It counts each delivery in `delivered`.
     pub fn new(host: Host, outlets: Outlets, delivered: Arc<Counter>, epoch: Epoch) -> Outbox {
         Outbox {
-            began_with_logs: host.has(Feature::OutboxCursors),
             unreadable: UnreadableLogs::default(),
             host,
             store: epoch.store,
@@ -138,55 +132,43 @@ impl Outbox {
             outlets,
             delivered,
             logs: Mutex::new(Logs::new(epoch.number)),
-            has_inherited_logs: AtomicBool::new(false),
             fork_revision: AtomicI64::new(0),
             cursors_moved: Notify::new(),
             extra_calls: Semaphore::new(sender::EXTRA_CALLS_MAX),
             drained: Mutex::default(),
             has_drained: Notify::new(),
-            legacy: legacy::Queues::default(),
         }
-    }
-
-    /// Whether messages enter logs. Once it is true, it stays so.
-    pub fn has_logs(&self) -> bool {
-        self.has_inherited_logs.load(Ordering::Relaxed) || self.host.has(Feature::OutboxCursors)
-    }
-
-    /// Whether every decision of this epoch appends its messages to logs.
-    pub fn began_with_logs(&self) -> bool {
-        self.began_with_logs
     }
 
     /// Refuses a message that the caller may not send, or that could not be delivered.
     pub fn admit(&self, identity: &Identity, publication: &Publication) -> Result<(), ApiError> {
-        let Publication { destination, body, max_len, key, content_type, headers } = publication;
-        if !self.host.has(Feature::Outbox) {
-            return Err(ApiError::conflict(
-                "publish needs cluster version 3; run `althing upgrade finalize`",
-            ));
-        }
-        if max_len.is_some() && !self.has_logs() {
-            return Err(ApiError::conflict(
-                "max_len needs cluster version 4; run `althing upgrade finalize`",
-            ));
-        }
-        if key.is_some() || content_type.is_some() {
-            self.require_subscriptions("a message's key or content_type")?;
-        }
-        if (body.is_binary() || !headers.is_empty()) && !self.host.has(Feature::OutboxRetries) {
-            return Err(ApiError::conflict(
-                "a message's bytes or headers need cluster version 6; run `althing upgrade finalize`",
-            ));
-        }
+        let Publication { destination, headers, .. } = publication;
         headers::check(destination, headers).map_err(ApiError::invalid)?;
-        self.outlet(destination).admit(identity, destination, body)?;
-        if !self.has_logs() {
-            return self.legacy.admit(destination);
+        match destination {
+            Destination::Topic(topic) => self.outlets.topics.admit(identity, topic)?,
+            Destination::Stream { .. } | Destination::List { .. } => {
+                self.outlets.redis.admit(identity, destination)?
+            }
         }
         self.unreadable.check(destination)?;
-        let quota_bytes = self.host.system()?.quota_bytes();
-        self.logs().admit(destination, quota_bytes)
+        self.logs().admit(destination, self.host.system()?.quota_bytes())
+    }
+
+    /// Refuses an admitted message that its destination would not keep. Unlike [`Outbox::admit`], this may have to ask another member.
+    pub fn check_destination<'a>(
+        &'a self,
+        destination: &'a Destination,
+    ) -> BoxFuture<'a, Result<(), BranchError>> {
+        Box::pin(async move {
+            if let Destination::Topic(_) = destination {
+                return Ok(());
+            }
+            self.outlets
+                .redis
+                .check(destination)
+                .await
+                .map_err(|error| BranchError::new(ErrorKind::Invalid, error))
+        })
     }
 
     /// The next message of an active transaction, after those that it has published `earlier`.
@@ -205,8 +187,7 @@ impl Outbox {
             Destination::Topic(topic) => (format!("{topic}."), trace_spans::current()),
             Destination::Stream { .. } | Destination::List { .. } => (String::new(), None),
         };
-        let trace =
-            trace.filter(|it| it.is_propagated() && self.host.has(Feature::Subscriptions)).map(Box::new);
+        let trace = trace.filter(|it| it.is_propagated()).map(Box::new);
         let Attempt { origin, epoch, sequence } = attempt;
         let id = format!("{prefix}{origin:016x}-{epoch:x}-{sequence:x}-{:x}", earlier.len());
         let message = Message { id, destination, body, owner, max_len, key, content_type, trace, headers };
@@ -219,14 +200,6 @@ impl Outbox {
             return Err(BranchError::new(ErrorKind::Rejected, limit));
         }
         Ok(message)
-    }
-
-    /// Refuses `what` below the cluster version of subscriptions.
-    pub fn require_subscriptions(&self, what: &str) -> Result<(), ApiError> {
-        let refusal = || {
-            ApiError::conflict(format_args!("{what} needs cluster version 5; run `althing upgrade finalize`"))
-        };
-        self.host.has(Feature::Subscriptions).then_some(()).ok_or_else(refusal)
     }
 
     /// Refuses a subscriber's URL that may not be called.
@@ -244,13 +217,6 @@ impl Outbox {
         self.logs().set_aside.counts()
     }
 
-    fn outlet(&self, destination: &Destination) -> &dyn Outlet {
-        match destination {
-            Destination::Topic(_) => &*self.outlets.topics,
-            Destination::Stream { .. } | Destination::List { .. } => &*self.outlets.redis,
-        }
-    }
-
     fn drained(&self) -> MutexGuard<'_, BTreeSet<Destination>> {
         lock(&self.drained)
     }
@@ -265,21 +231,17 @@ pub struct Appender {
     outbox: Arc<Outbox>,
     /// Logs that wait for their relay.
     opened: Vec<Opened>,
-    /// Rows of cluster version 3 that wait for their queue.
-    queued: Vec<Queued>,
 }
 
 impl Appender {
     /// Loads what earlier leaders have left. Nothing is delivered until [`Publisher::written`] is called, so that the open transactions
-    /// can be loaded first.
-    pub fn load(outbox: Arc<Outbox>) -> BoxFuture<'static, Result<Appender, ApiError>> {
+    /// can be loaded first. `fence` holds until a later epoch begins, or this one writes a record.
+    pub fn load(outbox: Arc<Outbox>, fence: Vec<Compare>) -> BoxFuture<'static, Result<Appender, ApiError>> {
         Box::pin(async move {
             outbox.fork_revision.store(outbox.store.fork_revision()?, Ordering::Relaxed);
-            let (_, legacy) = outbox.store.list(rows::OUTBOX).await?;
+            conversion::convert(&outbox, &fence).await?;
             let (_, logs) = outbox.store.list(rows::LOGS).await?;
-            outbox.has_inherited_logs.store(!logs.is_empty(), Ordering::Relaxed);
             let report = |error: &ApiError| tracing::error!("{error}");
-            let queued = legacy.iter().filter_map(|row| rows::decode(row).inspect_err(report).ok()).collect();
             let set_aside = SetAside::load(&outbox.store).await?;
             outbox.logs().set_aside = set_aside;
             outbox.logs().parked = Parked::load(&outbox.store)?;
@@ -297,32 +259,20 @@ impl Appender {
                 }
                 opened.push(outbox.logs().open(log, taken.is_some()));
             }
-            Ok(Appender { outbox, opened, queued })
+            Ok(Appender { outbox, opened })
         })
     }
 }
 
 impl Publisher for Appender {
     fn plan(&mut self, messages: Vec<Published>, saves: BTreeSet<Destination>) -> Vec<RequestOp> {
-        if !self.outbox.has_logs() {
-            self.queued = messages.into_iter().map(|published| published.queued).collect();
-            return self
-                .queued
-                .iter()
-                .map(|it| ops::put(rows::outbox(&it.position), rows::encode(it)))
-                .collect();
-        }
-        let committed_ms = self.outbox.host.has(Feature::Subscriptions).then(now_ms);
-        let (operations, opened) = self.outbox.logs().plan(messages, committed_ms, saves);
+        let (operations, opened) = self.outbox.logs().plan(messages, now_ms(), saves);
         self.opened.extend(opened);
         operations
     }
 
     fn written(&mut self) {
         self.outbox.logs().written();
-        for queued in self.queued.drain(..) {
-            legacy::enqueue(&self.outbox, queued);
-        }
         for opened in self.opened.drain(..) {
             self.outbox.coordinator.spawn(Box::pin(relay::run(self.outbox.clone(), opened)));
         }

@@ -107,6 +107,16 @@ impl Log {
         index
     }
 
+    /// Puts a message of this size before the next one of the [`SOLE_READER`], and returns its index. The row there is gone or passed.
+    pub fn prepend(&mut self, bytes: u64) -> u64 {
+        let cursor = self.cursors.values_mut().next().expect("a log has a cursor");
+        cursor.next.index -= 1;
+        self.deleted = self.deleted.min(cursor.next.index);
+        self.seen.bytes += bytes;
+        self.head.bytes += bytes;
+        cursor.next.index
+    }
+
     /// These readers were found after the messages up to `stored` had been stored. Returns whether the cursors have changed.
     ///
     /// A new reader gets what was stored since the last look. If none of the former ones remains, it gets their backlog too.

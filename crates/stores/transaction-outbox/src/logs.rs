@@ -96,6 +96,13 @@ impl Logs {
         }
     }
 
+    /// An empty log that is not open yet, with unused indexes for so many messages before its start, and as many after it.
+    pub fn new_log(&mut self, destination: Destination, messages: u64) -> Log {
+        let first = self.next_index + messages;
+        self.next_index = first + messages;
+        Log::new(destination, first)
+    }
+
     /// Adds a log that is stored as it is, or is empty.
     pub fn open(&mut self, log: Log, has_taken_row: bool) -> Opened {
         let (destination, (stored, signal)) = (log.destination.clone(), watch::channel(log.head()));
@@ -118,7 +125,7 @@ impl Logs {
     pub fn plan(
         &mut self,
         messages: Vec<Published>,
-        committed_ms: Option<u64>,
+        committed_ms: u64,
         saves: BTreeSet<Destination>,
     ) -> (Vec<RequestOp>, Vec<Opened>) {
         let mut operations = self.set_aside.plan();

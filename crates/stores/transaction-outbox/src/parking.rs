@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use service_kit::{ApiError, Feature};
+use service_kit::ApiError;
 use sim_hooks::{planted, reached};
 use tokio::time::Instant;
 
@@ -91,7 +91,6 @@ impl<'a> Parking<'a> {
     pub fn shed(&mut self, window: &mut Window) -> Result<(), ApiError> {
         planted!(OutboxNeverParks => return Ok(()));
         while let Some((place, mark)) = window.surplus()
-            && self.outbox.host.has(Feature::OutboxRetries)
             && self.park(place, mark)?
         {
             window.evict(place);

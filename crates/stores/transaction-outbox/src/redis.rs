@@ -2,21 +2,31 @@
 //!
 //! One script appends a batch and moves a cursor, which is a key in the destination's slot. So a batch that is sent again, by this
 //! leader or another, adds nothing, also after a reshard.
+//!
+//! A keyspace that may evict any key could drop the messages or that cursor. It is refused to a publisher, and messages that were
+//! published before it began to evict wait. The `volatile` policies evict neither, since the cursor expires only once it is released.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use keyspaces::{GroupId, Keyspace, Keyspaces};
 use redis_machine::reshard::Layout;
-use redis_machine::{Batch, Commands, Refusal, Request, slot_of};
+use redis_machine::{Batch, ClientId, Commands, Refusal, Request, slot_of};
 use redis_store::{Link, Mode, admit_command, layout_of, refusal_of};
-use service_kit::outbox::{Destination, Message, Outlet, Payload, Queued};
+use service_kit::outbox::{Destination, Message, Outlet, Queued};
 use service_kit::{ApiError, Host, Identity};
+use tokio::time::{Instant, timeout};
 use types::sync::lock;
 
 const KEY_BYTES_MAX: usize = 512;
+
+/// How long a publisher waits for a keyspace's policy. The outbox exists to take messages while their destination is away.
+const POLICY_WAIT_MAX: Duration = Duration::from_millis(250);
+/// Publishers do not ask a keyspace more often, unless it evicts. Each delivery asks again.
+const POLICY_VALID_FOR: Duration = Duration::from_secs(1);
 
 /// `KEYS` are the destination and its cursor. `ARGV` is the command, and then for each message its origin, its position, the number of
 /// the command's arguments after the key, and those arguments.
@@ -42,6 +52,8 @@ pub struct RedisOutlet {
     keyspaces: Keyspaces,
     /// With the name of each shard's keyspace.
     links: Mutex<BTreeMap<GroupId, (String, Arc<Link>)>>,
+    /// The keyspaces that have lately passed a publisher's check, and when.
+    passed: Mutex<BTreeMap<String, Instant>>,
 }
 
 /// A stream or a list.
@@ -70,7 +82,7 @@ impl<'d> Place<'d> {
 impl RedisOutlet {
     /// Opens no link yet.
     pub fn new(host: Host, keyspaces: Keyspaces) -> RedisOutlet {
-        RedisOutlet { host, keyspaces, links: Mutex::default() }
+        RedisOutlet { host, keyspaces, links: Mutex::default(), passed: Mutex::default() }
     }
 
     fn find(&self, name: &str) -> Result<(Keyspace, Layout), ApiError> {
@@ -94,7 +106,25 @@ impl RedisOutlet {
         links.entry(keyspace.groups[shard].id).or_insert_with(open).1.clone()
     }
 
+    /// Why the place would not keep its messages, if its shard may evict any key.
+    async fn eviction_risk(&self, place: &Place<'_>) -> Result<Option<ApiError>, ApiError> {
+        let (keyspace, layout) = self.find(place.keyspace)?;
+        let link = self.link(&keyspace, layout.map.shard_of(slot_of(place.key.as_bytes())));
+        let settings = link.summary(ClientId::default()).await?.settings;
+        let policy = settings.text("maxmemory-policy");
+        Ok(policy.starts_with("allkeys").then(|| {
+            ApiError::conflict(format_args!(
+                "keyspace {} has the maxmemory-policy {policy}, so it could evict a message or get it twice; \
+                 use another keyspace, or set the policy to noeviction or a volatile one",
+                place.keyspace
+            ))
+        }))
+    }
+
     async fn append(&self, place: Place<'_>, batch: &[Queued]) -> Result<(), ApiError> {
+        if let Some(risk) = self.eviction_risk(&place).await? {
+            return Err(risk);
+        }
         let sample = place.sample_command();
         let spec = redis_machine::table().resolve(&sample).map_err(|error| ApiError::internal(error.0))?;
         admit_command(place.keyspace, spec, &sample)
@@ -127,7 +157,7 @@ impl RedisOutlet {
 }
 
 impl Outlet for RedisOutlet {
-    fn admit(&self, identity: &Identity, destination: &Destination, _body: &Payload) -> Result<(), ApiError> {
+    fn admit(&self, identity: &Identity, destination: &Destination) -> Result<(), ApiError> {
         let place = Place::of(destination)?;
         if !(1..=KEY_BYTES_MAX).contains(&place.key.len()) {
             return Err(ApiError::invalid(format_args!(
@@ -141,6 +171,23 @@ impl Outlet for RedisOutlet {
             return Err(ApiError::denied(format_args!("cannot publish to {destination}: {refusal}")));
         }
         self.find(place.keyspace).map(drop)
+    }
+
+    fn check<'a>(&'a self, destination: &'a Destination) -> BoxFuture<'a, Result<(), ApiError>> {
+        Box::pin(async move {
+            let place = Place::of(destination)?;
+            if lock(&self.passed).get(place.keyspace).is_some_and(|at| at.elapsed() < POLICY_VALID_FOR) {
+                return Ok(());
+            }
+            // If the policy stays unknown, the message is safe in the outbox until its delivery has read it.
+            if let Ok(Ok(Some(risk))) = timeout(POLICY_WAIT_MAX, self.eviction_risk(&place)).await {
+                return Err(risk);
+            }
+            let mut passed = lock(&self.passed);
+            passed.retain(|_, at| at.elapsed() < POLICY_VALID_FOR);
+            passed.insert(place.keyspace.to_owned(), Instant::now());
+            Ok(())
+        })
     }
 
     fn deliver<'a>(

@@ -219,10 +219,6 @@ impl Reader<'_> {
 
     async fn append_all(&self, mut page: Vec<Entry>) -> Result<(), BranchError> {
         let outbox = self.outbox;
-        // They have lower positions, so Redis would take them for repeats if they came later.
-        if outbox.legacy.has(self.destination) {
-            return Err(BranchError::unavailable("messages of cluster version 3 come first"));
-        }
         match outbox.logs().get(self.destination) {
             Some(open) => page.retain(|entry| open.log.waits(&self.name, entry.index)),
             None => return Ok(()),
@@ -279,10 +275,10 @@ pub fn release_drained(outbox: &Outbox) -> BoxFuture<'_, ()> {
             tokio::time::sleep(RELEASE_DELAY).await;
             let drained = std::mem::take(&mut *outbox.drained());
             let release = |destination: Destination| async move {
-                if outbox.logs().get(&destination).is_some() {
+                if matches!(destination, Destination::Topic(_)) || outbox.logs().get(&destination).is_some() {
                     return;
                 }
-                let outlet = outbox.outlet(&destination);
+                let outlet = &outbox.outlets.redis;
                 let release = async { outlet.release(&destination).await.map_err(BranchError::unavailable) };
                 if let Err(error) = within_timeout(release).await {
                     tracing::debug!("cannot release {destination}: {error}");

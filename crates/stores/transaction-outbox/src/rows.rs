@@ -8,7 +8,7 @@
 //!   parked/LOT/KEY-N     marks a message that waits for one subscriber, and is not in the leader's memory
 //!   lots/LOT             that subscriber and its log, which are named by a digest, and how many such rows they have
 //!   set-aside/NAME/N     a message that a subscription, which is named by a digest, has set aside
-//!   outbox/POSITION      an undelivered message of cluster version 3
+//!   outbox/POSITION      a message of cluster version 3, until a leader has moved it into a log
 //! ```
 
 use service_kit::outbox::Destination;
@@ -56,8 +56,4 @@ pub fn message(destination: &Destination, index: u64) -> String {
 
 fn digest_of(destination: &Destination) -> String {
     digest(&String::from_utf8_lossy(&encode(destination)))
-}
-
-pub fn outbox(position: &str) -> String {
-    format!("{OUTBOX}{position}")
 }

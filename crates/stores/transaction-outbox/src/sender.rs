@@ -10,9 +10,9 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::{AbortHandle, Abortable, BoxFuture, abortable};
 use futures_util::stream::FuturesUnordered;
+use service_kit::ApiError;
 use service_kit::outbox::{Call, CallError};
 use service_kit::topics::Subscriber;
-use service_kit::{ApiError, Feature};
 use sim_hooks::{knob, planted, reached};
 use tokio::sync::{SemaphorePermit, watch};
 use tokio::time::Instant;
@@ -29,9 +29,6 @@ use crate::{BATCH_MESSAGES_MAX, Outbox, held};
 
 /// The calls of all subscribers together, beyond the first of each.
 pub const EXTRA_CALLS_MAX: usize = 512;
-
-/// So many stuck keys stop a subscriber of a cluster whose version cannot park them.
-const LEGACY_KEYS_MAX: usize = 1024;
 
 knob! {
     /// The failed keys that a subscriber has in memory. The others are parked.
@@ -78,12 +75,10 @@ impl<'a> Sender<'a> {
             .logs()
             .get(reader.destination)
             .and_then(|open| open.log.frontier(&reader.name).cloned());
-        let keys_max =
-            if reader.outbox.host.has(Feature::OutboxRetries) { KEYS_MAX.get() } else { LEGACY_KEYS_MAX };
         Sender {
             reader,
             subscriber,
-            window: Window::new(parallel, keys_max, subscriber.set_aside_after),
+            window: Window::new(parallel, KEYS_MAX.get(), subscriber.set_aside_after),
             parking: Parking::new(reader),
             read_to: 0,
             read_failure: None,

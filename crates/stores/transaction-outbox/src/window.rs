@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use service_kit::outbox::CallError;
+use service_kit::topics::TIMEOUT_SECONDS_DEFAULT;
 use sim_hooks::reached;
 use tokio::time::Instant;
 use types::assert_invariant;
@@ -30,7 +31,7 @@ const CANDIDATES: usize = 16;
 /// Further failed calls do not lengthen the delay.
 const FAILED_CALLS_COUNTED: u32 = 6;
 /// A call that takes longer is reported as failing. A time-out of the default length comes first.
-const SILENCE_MAX: Duration = Duration::from_secs(4);
+const SILENCE_MAX: Duration = Duration::from_secs(TIMEOUT_SECONDS_DEFAULT as u64 + 1);
 
 /// The oldest messages that wait for one subscriber, by their index in the log.
 #[derive(Default)]

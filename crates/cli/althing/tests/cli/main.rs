@@ -20,6 +20,7 @@ mod keyspace_update;
 mod lock;
 mod members;
 mod mirror;
+mod outbox;
 mod process;
 mod reference;
 mod resharding;

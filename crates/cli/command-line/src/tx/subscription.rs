@@ -82,7 +82,7 @@ pub struct Settings {
     /// Which answers are a success; a new subscription has 2xx
     #[arg(long, value_parser = ["2xx", "dtm"])]
     accept: Option<String>,
-    /// How long an answer may take; a new subscription has 3s
+    /// How long an answer may take; a new subscription has 30s
     #[arg(long = "call-timeout", value_name = "DURATION", value_parser = parse_seconds)]
     timeout_seconds: Option<u64>,
     /// Deliver up to N keys at a time; 1 keeps the order of all messages, and a new subscription has 16

@@ -135,9 +135,6 @@ pub async fn route(term: &Term, identity: &Identity, path: &[&str], call: &Call)
     identity.require_in(&Scope::Sagas, Verb::Write, topic.as_bytes())?;
     check_name("a subscription's name", name).map_err(ApiError::invalid)?;
     let name = &SubscriptionName { topic: topic.into_owned(), name: (*name).to_owned() };
-    if call.head.method != "GET" {
-        term.outbox.require_subscriptions("this request")?;
-    }
     let (reply, done) = match (call.head.method.as_str(), rest) {
         ("GET", []) => return Ok(Reply::ok(&view(term, name, find(term, name).await?.as_ref()))),
         ("GET", ["set-aside"]) => return list_set_aside(term, name).await,

@@ -217,6 +217,7 @@ impl Work {
 
     async fn execute(&mut self, operation: &Operation) -> Result<Output, BranchError> {
         if let Action::Publish(publication) = &operation.action {
+            self.term.outbox.check_destination(&publication.destination).await?;
             let mut record = self.live.record();
             let message = self.term.outbox.next_message(
                 record.attempt,

@@ -9,7 +9,7 @@ use base64::prelude::BASE64_STANDARD;
 use http::{Method, Request, StatusCode};
 use secret::SecretUrl;
 use serde_json::{Value, json};
-use service_kit::outbox::{Call, CallError, Destination, Message, Outlet, Payload, Queued, Topics};
+use service_kit::outbox::{Call, CallError, Destination, Message, Outlet, Queued, Topics};
 use service_kit::testing::TestCluster;
 pub use service_kit::testing::until;
 use service_kit::topics::{Subscriber, Topic};
@@ -208,10 +208,9 @@ impl Services {
     }
 }
 
-/// A batch for the topic or list `d` is the step `batch/d`. A stream panics.
+/// A batch for the list `d` is the step `batch/d`. A stream panics.
 impl Outlet for Services {
-    fn admit(&self, _: &Identity, _: &Destination, _: &Payload) -> Result<(), ApiError> {
-        assert_invariant!(!self.takes_break("admit"), InRequest, "as told");
+    fn admit(&self, _: &Identity, _: &Destination) -> Result<(), ApiError> {
         Ok(())
     }
 
@@ -220,9 +219,7 @@ impl Outlet for Services {
         destination: &'a Destination,
         batch: &'a [Queued],
     ) -> Pending<'a, Result<(), ApiError>> {
-        let (Destination::Topic(name) | Destination::List { key: name, .. }) = destination else {
-            panic!("a planted fault in an outlet")
-        };
+        let Destination::List { key: name, .. } = destination else { panic!("a planted fault in an outlet") };
         let step = format!("batch/{name}");
         let result = batch.iter().try_for_each(|it| self.take(&step, &it.message, &it.position));
         Box::pin(async { result })
@@ -231,6 +228,11 @@ impl Outlet for Services {
 
 /// A call to the URL `s` is the step `topic/s`.
 impl Topics for Services {
+    fn admit(&self, _: &Identity, _: &str) -> Result<(), ApiError> {
+        assert_invariant!(!self.takes_break("admit"), InRequest, "as told");
+        Ok(())
+    }
+
     fn check_url<'a>(&'a self, _: &'a SecretUrl) -> Pending<'a, Result<(), ApiError>> {
         Box::pin(async { Ok(()) })
     }

@@ -278,28 +278,43 @@ async fn a_full_log_refuses_messages_and_names_its_slowest_subscriber() {
 }
 
 #[sim_test::test]
-async fn the_rows_of_cluster_version_3_are_delivered_and_come_first_in_a_list() {
+async fn the_rows_of_cluster_version_3_enter_the_logs_and_come_first_in_a_list() {
     let mut fixture = Fixture::start(HOUR).await;
-    let row = |number: u8, destination: Value| {
+    let list = |key: &str| json!({ "list": { "keyspace": "redis", "key": key } });
+    let row = |number: usize, destination: Value, body: &str| {
         let (position, message) =
-            (format!("{number:030}"), json!({ "id": "old", "destination": destination, "body": "old" }));
+            (format!("{number:030}"), json!({ "id": body, "destination": destination, "body": body }));
         let value = json!({ "origin": 1, "position": position, "message": message });
         ops::put(format!("coordinator/v1/outbox/{position}"), value.to_string())
     };
-    let rows =
-        vec![row(1, json!({ "topic": "t" })), row(2, json!({ "list": { "keyspace": "redis", "key": "l" } }))];
-    fixture.cluster.host.system().unwrap().write(rows).await.unwrap();
-    fixture.services.set("message/old", StatusCode::BAD_GATEWAY);
-    fixture.fail_over().await;
+    let steps = ["batch/l", "batch/large", "topic/t"];
+    for step in steps {
+        fixture.services.set(step, StatusCode::BAD_GATEWAY);
+    }
     let operations = json!([{ "publish": "l", "to": "list", "message": "new" }]);
     fixture.client.ok("transactions", json!({ "operations": operations })).await;
-    until(async || stored(&fixture, "open").await == 0).await;
-    let waiting = fixture.client.get("outbox/messages?destination=list:redis:l").await.1;
-    assert_eq!([0, 1].map(|index| &waiting["messages"][index]["message"]), ["old", "new"]);
+    // These take several writes.
+    let large = Vec::from_iter((0..5).map(|number| number.to_string().repeat(50 << 10)));
+    let mut rows = vec![row(1, json!({ "topic": "t" }), "one"), row(2, json!({ "topic": "t" }), "two")];
+    rows.extend([row(3, list("l"), "older"), row(4, list("l"), "old")]);
+    let system = fixture.cluster.host.system().unwrap();
+    system.write(rows).await.unwrap();
+    for (number, body) in large.iter().enumerate() {
+        system.write(vec![row(10 + number, list("large"), body)]).await.unwrap();
+    }
 
-    fixture.services.set("message/old", StatusCode::OK);
+    fixture.fail_over().await;
+    assert_eq!(stored(&fixture, "outbox").await, 0);
+    fixture.fail_over().await;
+    let waiting = fixture.client.get("outbox/messages?destination=list:redis:l").await.1;
+    assert_eq!([0, 1, 2].map(|index| &waiting["messages"][index]["message"]), ["older", "old", "new"]);
+
+    for step in steps {
+        fixture.services.set(step, StatusCode::OK);
+    }
     until_empty(&fixture).await;
-    assert_eq!(delivered_to(&fixture, "batch/t"), ["old"]);
-    assert_eq!(delivered_to(&fixture, "batch/l"), ["old", "new"]);
+    assert_eq!(delivered_to(&fixture, "batch/l"), ["older", "old", "new"]);
     assert!(fixture.services.bodies("batch/l").is_sorted_by_key(|delivery| delivery[2].to_string()));
+    assert_eq!(delivered(&fixture), ["one", "two"]);
+    assert!(delivered_to(&fixture, "batch/large") == large);
 }

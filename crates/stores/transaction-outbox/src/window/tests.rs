@@ -85,8 +85,8 @@ fn only_failed_calls_count_towards_setting_a_message_aside() {
 fn a_silent_call_is_reported_and_holds_its_key_until_its_own_message_is_discarded() {
     let (mut window, now) = window_of(2, "aaa");
     window.start(now);
-    assert!(window.failure(now + SECOND).is_none());
-    assert_eq!(window.failure(now + 5 * SECOND).unwrap().since, now);
+    assert!(window.failure(now + 29 * SECOND).is_none());
+    assert_eq!(window.failure(now + 32 * SECOND).unwrap().since, now);
     window.retain(&|index| index != 1);
     assert_eq!(window.start(now), None);
     window.retain(&|index| index != 0);
