@@ -19,14 +19,18 @@
 //! Integers are little-endian. A frame's length and its first checksum cover kind and payload. The decoder guarantees:
 //!
 //! - Bytes that `encode` did not write give a [`FrameError`], never a panic.
-//! - It allocates no more than has arrived, and never more than one frame of the maximum length.
+//! - It allocates at most a few megabytes more than twice what has arrived, and never more than one frame of the maximum length.
 //! - It detects a corrupt header before it waits for the payload. Otherwise a wrong length of some megabytes would swallow
 //!   hours of heartbeats, and the peer would receive nothing for that long.
+
+mod assembler;
 
 use bytes::{Buf, Bytes, BytesMut};
 use consensus::{Keys, Lane, Membership, Signature};
 use consensus_dispatch::ProtocolNumber;
 use types::{NodeId, Reader, Rope, RopeWriter, Wire, WireError};
+
+pub(crate) use self::assembler::Assembler;
 
 /// The longest kind-and-payload of a frame, in bytes. The largest thing that travels is one batch of log
 /// entries: a megabyte, or one command of the largest request that front-ends let in.
@@ -411,18 +415,28 @@ pub(crate) fn next_body(buffer: &mut BytesMut) -> Result<Option<Bytes>, FrameErr
     Ok(Some(buffer.split_to(len).freeze()))
 }
 
-/// As [`next_body`], but takes nothing away. The body follows [`HEADER_LEN`] bytes.
-pub(crate) fn first_body(buffer: &[u8]) -> Result<Option<&[u8]>, FrameError> {
-    let Some((header, rest)) = buffer.split_first_chunk::<HEADER_LEN>() else { return Ok(None) };
+/// What a frame's header says of its body.
+struct Header {
+    len: usize,
+    crc: u32,
+}
+
+/// Checks the header at the front of `buffer`; `None` if more bytes are needed.
+fn read_header(buffer: &[u8]) -> Result<Option<Header>, FrameError> {
+    let Some(header) = buffer.first_chunk::<HEADER_LEN>() else { return Ok(None) };
     check_seal(header)?;
     let [a, b, c, d, e, f, g, h, ..] = *header;
     let len = u32::from_le_bytes([a, b, c, d]) as usize;
-    let crc = u32::from_le_bytes([e, f, g, h]);
     if len == 0 || len > FRAME_LEN_MAX {
         return Err(FrameError::Length { len });
     }
-    // The buffer doubles as bytes arrive. Allocating the announced length would let a bare header claim memory.
-    let Some(body) = rest.get(..len) else { return Ok(None) };
+    Ok(Some(Header { len, crc: u32::from_le_bytes([e, f, g, h]) }))
+}
+
+/// As [`next_body`], but takes nothing away. The body follows [`HEADER_LEN`] bytes.
+fn first_body(buffer: &[u8]) -> Result<Option<&[u8]>, FrameError> {
+    let Some(Header { len, crc }) = read_header(buffer)? else { return Ok(None) };
+    let Some(body) = buffer[HEADER_LEN..].get(..len) else { return Ok(None) };
     let computed = crc32c::crc32c(body);
     if crc != computed {
         return Err(FrameError::Checksum { found: crc, computed });

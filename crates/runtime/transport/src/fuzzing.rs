@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 
 use crate::frame::{
-    Frame, HEADER_LEN, Hello, Verdict, answer_frame, frame_header, introduction_frame, next_body, next_frame,
+    Assembler, Frame, HEADER_LEN, Hello, Verdict, answer_frame, frame_header, introduction_frame, next_body,
     question_frame, renew_seal,
 };
 use crate::signal::Signal;
@@ -76,19 +76,13 @@ fn signals(stream: &[u8]) {
 
 /// What a connection's thread makes of pieces that arrive.
 fn read(pieces: &[&[u8]]) -> Vec<Frame> {
-    let mut buffer = BytesMut::new();
-    let mut frames = Vec::new();
+    let (mut assembler, mut bodies) = (Assembler::default(), Vec::new());
     for piece in pieces {
-        buffer.extend_from_slice(piece);
-        loop {
-            match next_frame(&mut buffer) {
-                Ok(Some(frame)) => frames.push(frame),
-                Ok(None) => break,
-                Err(_) => return frames,
-            }
+        if assembler.feed(piece, &mut bodies).is_err() {
+            break;
         }
     }
-    frames
+    bodies.into_iter().map_while(|body| Frame::decode(body).ok()).collect()
 }
 
 fn renew_checksums(mut stream: &mut [u8]) {

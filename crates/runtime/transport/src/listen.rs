@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use bytes::BytesMut;
+use bytes::Bytes;
 use consensus::Lane;
 use consensus_dispatch::ProtocolNumber;
 use member_starts::Admission;
@@ -27,7 +27,7 @@ use state_machine::Version;
 use types::sync::lock;
 use types::{NodeId, Wire};
 
-use crate::frame::{Frame, FrameError, HELLO_LEN, Hello, Purpose, Verdict, answer_frame, next_frame};
+use crate::frame::{Assembler, Frame, FrameError, HELLO_LEN, Hello, Purpose, Verdict, answer_frame};
 use crate::introduction;
 use crate::link::shut;
 use crate::peer_set::Peers;
@@ -131,6 +131,9 @@ enum Ended {
     #[error("it is not the process that is followed for member {theirs}")]
     NotFollowed { theirs: NodeId },
 }
+
+/// Takes the bodies of the frames that so many more bytes have completed.
+type DeliverBodies<'a> = dyn FnMut(&mut Vec<Bytes>, u64) -> Result<(), FrameError> + 'a;
 
 /// How many connections may be open without having completed the handshake.
 const GREETINGS_MAX: usize = 64;
@@ -321,7 +324,7 @@ impl<D: Deliver> Acceptor<D> {
         self.deliver.connected(from);
         let ended = if is_shared {
             let mut demux = Demux::new(&self.port.shared, from, lane);
-            self.read(stream, &hello, &mut |buffer, _| demux.deliver(buffer))
+            self.read(stream, &hello, &mut |bodies, _| demux.deliver(bodies))
         } else {
             self.read_own(stream, &hello, lane)
         };
@@ -444,23 +447,24 @@ impl<D: Deliver> Acceptor<D> {
     fn read_own(&self, stream: &mut PeerStream<'_>, hello: &Hello, lane: Lane) -> Result<(), Ended> {
         let from = hello.from;
         let (counters, mut frames) = (self.peers.metrics().of(from), Vec::new());
-        self.read(stream, hello, &mut |buffer, bytes| {
+        self.read(stream, hello, &mut |bodies, bytes| {
             counters.received_bytes.add(bytes);
-            while let Some(frame) = next_frame(buffer)? {
-                frames.push(frame);
+            for body in bodies.drain(..) {
+                frames.push(Frame::decode(body)?);
             }
             if frames.is_empty() { Ok(()) } else { self.deliver.deliver(from, lane, &mut frames, bytes) }
         })
     }
 
-    /// Reads until the connection ends. `deliver` takes the whole frames out of the buffer, to which so many bytes were added.
+    /// Reads until the connection ends.
     fn read(
         &self,
         stream: &mut PeerStream<'_>,
         hello: &Hello,
-        deliver: &mut dyn FnMut(&mut BytesMut, u64) -> Result<(), FrameError>,
+        deliver: &mut DeliverBodies<'_>,
     ) -> Result<(), Ended> {
-        let mut buffer = BytesMut::new();
+        let mut assembler = Assembler::default();
+        let mut bodies = Vec::new();
         let mut chunk = vec![0; READ_BYTES];
         let mut delay_acks_at = Instant::now();
         loop {
@@ -480,7 +484,7 @@ impl<D: Deliver> Acceptor<D> {
             let mut bytes = 0;
             // Everything that has arrived: a follower has each delivery synced before it reads on.
             loop {
-                buffer.extend_from_slice(&chunk[..count]);
+                assembler.feed(&chunk[..count], &mut bodies)?;
                 bytes += count as u64;
                 if bytes >= DELIVERY_BYTES_MAX {
                     break;
@@ -494,7 +498,7 @@ impl<D: Deliver> Acceptor<D> {
             if !self.port.starts.admits(hello.from, hello.incarnation) {
                 return Err(Ended::NotFollowed { theirs: hello.from });
             }
-            deliver(&mut buffer, bytes)?;
+            deliver(&mut bodies, bytes)?;
         }
     }
 

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::Bytes;
 use consensus::Lane;
 use types::NodeId;
 
 use super::{Channel, SharedLinks, Signal};
-use crate::frame::{Frame, FrameError, HEADER_LEN, first_body};
+use crate::frame::{Frame, FrameError, HEADER_LEN};
 use crate::port::GroupAcceptor;
 
 /// The state of one connection's reader.
@@ -41,8 +41,8 @@ impl<'a> Demux<'a> {
         }
     }
 
-    /// Delivers the whole frames in `buffer` as one round, so that the groups' answers leave together.
-    pub(crate) fn deliver(&mut self, buffer: &mut BytesMut) -> Result<(), FrameError> {
+    /// Delivers the frames with these `bodies` as one round, so that the groups' answers leave together.
+    pub(crate) fn deliver(&mut self, bodies: &mut Vec<Bytes>) -> Result<(), FrameError> {
         if let Some(link) = self.links.link(self.member)
             && !link.is_heard.swap(true, Ordering::Relaxed)
             && !link.is_up.load(Ordering::Relaxed)
@@ -50,10 +50,8 @@ impl<'a> Demux<'a> {
             self.links.poke();
         }
         scheduler::round(|| {
-            let mut taken = 0;
-            while let Some(body) = first_body(&buffer[taken..])? {
-                taken += HEADER_LEN + body.len();
-                if let Some((signal, channel)) = Signal::decode(body)? {
+            for body in bodies.drain(..) {
+                if let Some((signal, channel)) = Signal::decode(&body)? {
                     if !self.frames.is_empty() {
                         self.end_channel();
                     }
@@ -61,18 +59,17 @@ impl<'a> Demux<'a> {
                     self.channel = self.replica.is_some().then_some(channel);
                     continue;
                 }
-                // A copy, because a quiet group's cached entry would otherwise keep the frames of busy groups in memory.
-                match Frame::decode(Bytes::copy_from_slice(body))? {
+                let frame_len = HEADER_LEN + body.len();
+                match Frame::decode(body)? {
                     Frame::Introduction(urls) => self.urls = urls,
                     frame if self.channel.is_some() => {
-                        self.bytes += (HEADER_LEN + body.len()) as u64;
+                        self.bytes += frame_len as u64;
                         self.frames.push(frame);
                     }
                     _ => {}
                 }
             }
             self.end_channel();
-            buffer.advance(taken);
             Ok(())
         })
     }
