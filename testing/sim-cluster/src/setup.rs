@@ -211,8 +211,7 @@ impl Setup {
         }
         // So that finished sagas are reduced to their outcomes. The dialogue and the forks look at records much later.
         let reads_records = self.has_service("coordinator-api") || self.has(Feature::Forks);
-        let forgets_ids = self.has_service(crate::old_ids::SERVICE);
-        if self.has(Feature::Knobs) && self.has_service("sagas") && !reads_records && !forgets_ids {
+        if self.has(Feature::Knobs) && self.has_service("sagas") && !reads_records {
             flags.push("--saga-retention=15".to_owned());
         }
         flags.extend(self.forks.flags());
