@@ -1,7 +1,8 @@
 //! Versions of behaviour, and the features that each one turns on.
 //!
 //! **Invariant:** a log entry means what it meant when it was written. A change to a command's effect, to a snapshot or to a peer message
-//! is therefore a [`Feature`], and the old behaviour stays for as long as its version is supported.
+//! is therefore a [`Feature`]. A state machine keeps the old behaviour for ever. Other code keeps it for one release, and a feature that
+//! nothing asks for any more is deleted.
 
 use std::fmt;
 
@@ -15,12 +16,8 @@ pub struct Version(pub u8);
 /// A behaviour that older versions lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
-    /// Members call each other on connections of their own, not on those of group 0.
-    PeerRpc,
     /// A command sets back the time of a group that a wrong clock has moved ahead.
     TimeReset,
-    /// Replicas of eventual keyspaces exchange heartbeats, and a new one counts for no quorum until it is filled.
-    JoiningReplicas,
     /// A replica stops at an entry that it cannot decode. Before, such an entry changed nothing.
     StrictDecoding,
     /// Under an LFU policy, a Redis key keeps its access frequency when its value is replaced.
@@ -31,26 +28,16 @@ pub enum Feature {
     CurrentRedisCommands,
     /// The estimated size of a Redis collection is that of its packed form.
     CompactCollections,
-    /// A keyspace's replicas and options can change after its creation.
-    KeyspaceUpdates,
     /// A user can have lasting tokens, and an old password during a rotation.
     Credentials,
     /// Permissions can name a scope, roles can be built in, and Redis lists the keys that a user may read.
     ScopedPermissions,
     /// An import into a Redis keyspace takes values that are longer than the longest string.
     LargeImports,
-    /// A restore loads users and roles as they were stored, with rows that older versions cannot read.
-    RestoredUsers,
-    /// A saga's record names the user who created it, and its URLs can name services of the registry.
-    SagaOwnersAndServices,
     /// The coordinator's rows may hold one-phase and enlisted branches, log positions, MySQL, pool settings and providers' URLs.
     ExtendedTransactions,
-    /// The gateway's rows may hold certificates, redirects, rewrites, access rules and splits, and idempotency keys belong to a caller.
-    GatewaySites,
     /// A ZooKeeper keyspace has SASL identities, a super user, quotas and the other behaviour of ZooKeeper 3.9.
     CurrentZooKeeper,
-    /// Groups take part in cuts, on which consistent backups and the continuous archive rest.
-    Timelines,
     /// The catalog holds the settings and the state of automatic repair and balancing.
     SelfHealing,
     /// A Redis keyspace can split and merge its shards by itself, and its quota is shared among them.
@@ -65,32 +52,14 @@ pub enum Feature {
     BoundedRedisWork,
     /// The remaining commands of Redis 7.4, and corrections to earlier ones.
     Redis74,
-    /// A transaction can publish messages.
-    Outbox,
-    /// A transaction's id belongs to its owner, and the coordinator's rows may hold commit markers.
-    OwnedTransactions,
-    /// The gateway's rows may hold static files, regular expressions, buffering, logins, error pages and bindings to listeners.
-    GatewayWebServer,
     /// A group can be frozen, and can copy and follow a group of another cluster. The role `althing:mirror` is built in.
     Mirrors,
-    /// The groups of two members share their connections, and idle groups sleep.
-    SharedConnections,
-    /// The groups of a member share their syncs through a journal.
-    Journal,
     /// The catalog has a row for each keyspace and group, and a member holds up to 1,000 groups.
     CatalogRows,
-    /// A Redis or memcached keyspace can be replicated in memory alone, with no log on disk.
-    MemoryOnlyKeyspaces,
     /// Group 0 stores cluster records, among them the timeline that the cluster archives to. Archives may have merged segments.
     Ancestry,
-    /// A source stores its mirrors in a cluster record.
-    StoredFollowers,
     /// Members report their memory and the state of each replica, and a replica that stays bad is copied again.
     ReplicaRepair,
-    /// The outbox keeps the messages of a topic in commit order, with a cursor for each subscriber.
-    OutboxCursors,
-    /// The gateway's rows may hold trusted proxies, tests of files, address families and the source of an import.
-    GatewayRealIp,
     /// Redis commands and scripts store and answer what Redis 7.4 does, where they used to follow Redis 7.0.
     Redis74Results,
     /// A Redis or memcached keyspace with an eviction policy also evicts for its members' memory limits.
@@ -99,70 +68,28 @@ pub enum Feature {
     AclUsers,
     /// A Redis shard can record the effects of its writes, for Redis replicas that follow it.
     RedisFollowers,
-    /// Subscriptions have names and can set messages aside, and the outbox's messages have keys, times and trace contexts.
-    Subscriptions,
-    /// Members measure how long their commits take, and a slow one hands its leaderships over.
-    CommitProbes,
-    /// A transaction can be guarded by a lock.
-    GuardedTransactions,
-    /// The records of finished transactions are compressed together.
-    PackedTransactions,
     /// A fork in history is recorded: a repair raises counters, and work that was open is in doubt.
     Forks,
-    /// A lock can have a least holding time.
-    LeastHoldingTime,
-    /// The gateway's rows may hold draining backends and a panic threshold.
-    GatewayDraining,
     /// A Redis shard knows its fallback server and where its import ended, and can be fenced.
     RedisFallback,
-    /// A Redis keyspace can demand a login on its ports.
-    KeyspaceAuth,
     /// `^` and `math.pow` in scripts are one function of our own. Before, `^` came from the C library.
     PortablePowers,
-    /// Each member tells its own clients of a Redis failover. Before, the new leader published `+switch-master` through the log.
-    SentinelEvents,
-    /// A member without a quorum of `default` compares its users with those of a keyspace's hosts, before it runs a request there.
-    PeersConfirmUsers,
     /// One command of an etcd keyspace can grant leases and write their keys, and a lease can keep its end when the leader changes.
     LeasedTransactions,
     /// A branch in a keyspace can commit in one phase, and the coordinator sends independent steps together.
     ShortCommits,
-    /// The coordinator's rows may name the services that have joined a transaction.
-    JoinedTransactions,
-    /// The outbox's messages may hold bytes and headers, and a subscription stores the keys that wait for a retry.
-    OutboxRetries,
     /// Every fork draws an identity for its history, and a cluster that finds a live twin records a fork.
     HistoryIdentity,
-    /// A member may be a node of the registry, and the registry compares names of nodes and instances without their case.
-    ConsulNodes,
-    /// A lock's entry may say who asked for it, and when.
-    LockOwners,
-    /// Members tell each other which parts of a trace search they match, and how far back they reach.
-    CombinedTraceSearch,
     /// A Redis command that pads or copies a value is refused if that would take its shard past the hard limit.
     CheckedGrowth,
-    /// Members announce their starts, addresses and log positions to each other, and record their starts in group 0.
-    MemberStarts,
     /// The source of a reshard keeps the keys that it has handed over until every replica of the target has them.
     RepairableReshards,
-    /// A resource's row says which of its grants are bound to their roles, and end with them.
-    BoundGrants,
-    /// A transaction's own id has a row in each of its databases, and its record may hold a result and branches that were never used.
-    KeyedCommits,
     /// A Redis request can be logged in parts, and `CONFIG SET` takes Redis' limits on requests and output buffers.
     LargeRedisRequests,
-    /// Members answer the questions of Jaeger's query API: which operations they hold, and which traces have a span that meets several conditions.
-    JaegerQueries,
     /// `XREADGROUP` has the option `CLAIM`.
     ClaimingReads,
-    /// A Redis keyspace of one shard can be a Redis Cluster.
-    ClusterOfOneShard,
     /// A ZooKeeper keyspace stores the numbers of its servers, and can remove containers that were never used.
     ZooKeeperUpkeep,
-    /// Eventual keyspaces send and log deltas, their keys can expire, and a reset records the totals that it has seen.
-    EventualDeltas,
-    /// The gateway's rows may hold hosts that end in a wildcard, and headers for some statuses.
-    GatewayHostPrefixes,
     /// An import into an etcd keyspace can compact in the same entry, so that no watcher reads an incomplete history.
     CompactingImports,
     /// A cluster record names the fallback of each Redis keyspace, so that one which is cut off is reported.
@@ -237,80 +164,39 @@ impl Feature {
     #[inline]
     const fn since(self) -> Version {
         match self {
-            Feature::PeerRpc
-            | Feature::TimeReset
-            | Feature::JoiningReplicas
-            | Feature::KeyspaceUpdates
+            Feature::TimeReset
             | Feature::Credentials
             | Feature::ScopedPermissions
             | Feature::LargeImports
-            | Feature::RestoredUsers
-            | Feature::SagaOwnersAndServices
             | Feature::ExtendedTransactions
-            | Feature::GatewaySites
             | Feature::CurrentZooKeeper
             | Feature::StrictDecoding
             | Feature::LongScripts
             | Feature::CurrentRedisCommands
             | Feature::CompactCollections
             | Feature::OverwriteKeepsFrequency => Version(2),
-            Feature::Timelines
-            | Feature::SelfHealing
+            Feature::SelfHealing
             | Feature::ElasticShards
             | Feature::SeparateValues
             | Feature::LeaseCheckpoints
             | Feature::ExactImports
             | Feature::BoundedRedisWork
             | Feature::Redis74
-            | Feature::Outbox
-            | Feature::OwnedTransactions
-            | Feature::GatewayWebServer
             | Feature::Mirrors
-            | Feature::SharedConnections
-            | Feature::Journal
-            | Feature::CatalogRows
-            | Feature::MemoryOnlyKeyspaces => Version(3),
+            | Feature::CatalogRows => Version(3),
             Feature::Ancestry
-            | Feature::StoredFollowers
             | Feature::ReplicaRepair
-            | Feature::OutboxCursors
-            | Feature::GatewayRealIp
             | Feature::Redis74Results
             | Feature::MemberEviction
             | Feature::AclUsers
             | Feature::RedisFollowers => Version(4),
-            Feature::Forks
-            | Feature::GuardedTransactions
-            | Feature::PackedTransactions
-            | Feature::CommitProbes
-            | Feature::Subscriptions => Version(5),
-            Feature::KeyspaceAuth
-            | Feature::LeastHoldingTime
-            | Feature::RedisFallback
-            | Feature::PortablePowers
-            | Feature::GatewayDraining => Version(5),
-            Feature::SentinelEvents
-            | Feature::PeersConfirmUsers
-            | Feature::LeasedTransactions
-            | Feature::ShortCommits
-            | Feature::JoinedTransactions
-            | Feature::OutboxRetries
-            | Feature::HistoryIdentity
-            | Feature::ConsulNodes
-            | Feature::LockOwners
-            | Feature::CombinedTraceSearch => Version(6),
-            Feature::MemberStarts
-            | Feature::CheckedGrowth
+            Feature::Forks | Feature::RedisFallback | Feature::PortablePowers => Version(5),
+            Feature::LeasedTransactions | Feature::ShortCommits | Feature::HistoryIdentity => Version(6),
+            Feature::CheckedGrowth
             | Feature::RepairableReshards
-            | Feature::KeyedCommits
             | Feature::LargeRedisRequests
-            | Feature::JaegerQueries
             | Feature::ClaimingReads
-            | Feature::ClusterOfOneShard
-            | Feature::ZooKeeperUpkeep
-            | Feature::EventualDeltas
-            | Feature::GatewayHostPrefixes
-            | Feature::BoundGrants => Version(7),
+            | Feature::ZooKeeperUpkeep => Version(7),
             Feature::GrantsNameKeyspace
             | Feature::Logouts
             | Feature::RestrictedConditions

@@ -53,7 +53,7 @@ pub struct Config {
     /// A cluster that was idle for this long sends no heartbeats until the next request; `None`: it always sends them. The same at every
     /// member.
     pub quiesce_after: Option<Duration>,
-    /// Whether groups other than group 0 quiesce even without `quiesce_after`, from cluster version 3 on. The same at every member.
+    /// Whether groups other than group 0 quiesce even without `quiesce_after`. The same at every member.
     pub groups_quiesce: bool,
     /// A checkpoint is due after this many applied log entries (etcd's `--snapshot-count`).
     pub checkpoint_entries: u64,

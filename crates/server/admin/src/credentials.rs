@@ -37,7 +37,7 @@ impl CredentialRoutes {
                 .response(200, "Done.", response)
                 .error(404, "`not_found`: there is no such user, token or old password.")
                 .error(409, "`conflict`: it does not fit the user's tokens or passwords.")
-                .error(412, "`not_upgraded`: the cluster is at version 1.");
+                .error(412, "`not_upgraded`: the cluster runs PBFT.");
             Some(operation)
         };
         let list = Operation::new("credentials", "listTokens", "List the lasting tokens").response(

@@ -6,7 +6,7 @@
 //!   liveness: pings ─┘                                      └─▶ no such replica: Closed goes back
 //! ```
 //!
-//! They go to the members that group 0 knows, at its addresses. They are used from cluster version 3 on, and accepted always.
+//! They go to the members that group 0 knows, at its addresses.
 //!
 //! **Invariant** `SharedReaderNeverWaits`: no group can hold up a connection's reader. Bulk frames need [`credits`], and the reader does
 //! no work that may block.
