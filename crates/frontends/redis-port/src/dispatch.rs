@@ -37,7 +37,7 @@ pub(crate) fn begin(session: &mut Session, args: &[&[u8]], size: usize, is_last:
         && is(args[0], spec.name)
         && spec.accepts(args.len())
         && size <= SMALL_COMMAND_BYTES
-        && redis_store::admit_command(&session.hub.name, spec, args).is_ok()
+        && redis_store::admit_command(&session.hub.name, spec).is_ok()
     {
         session.hub.feed_monitors(&session.client, session.db, args);
         session.pipeline.commands.push(args);
@@ -146,8 +146,7 @@ fn admit(session: &Session, spec: &'static Spec, args: &[&[u8]]) -> Result<Admit
             spec.name
         )));
     }
-    redis_store::admit_command(&session.hub.name, spec, args)
-        .map_err(|cause| Error::with_code("OOM", cause))?;
+    redis_store::admit_command(&session.hub.name, spec).map_err(|cause| Error::with_code("OOM", cause))?;
     if matches!(spec.name, "flushall" | "flushdb") {
         redis_store::note_flush(session.id(), &session.login.user());
     }

@@ -128,7 +128,7 @@ fn admitted(session: &Session, args: &[&[u8]]) -> Option<&'static Spec> {
     };
     let is_admitted = may_follow
         && session.login.grant.check(spec, args).is_ok()
-        && redis_store::admit_command(&session.hub.name, spec, args).is_ok();
+        && redis_store::admit_command(&session.hub.name, spec).is_ok();
     is_admitted.then_some(spec)
 }
 

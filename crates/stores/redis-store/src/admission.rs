@@ -8,7 +8,7 @@ use redis_machine::{Request, Route, Spec, flag, table};
 ///
 /// # Errors
 /// What is short.
-pub fn admit_command(keyspace: &str, spec: &Spec, _: &[&[u8]]) -> Result<(), Shortage> {
+pub fn admit_command(keyspace: &str, spec: &Spec) -> Result<(), Shortage> {
     if spec.has(flag::GROWS) {
         admit_write(keyspace)?;
     } else if fills_the_log(spec) {

@@ -127,8 +127,7 @@ impl RedisOutlet {
         }
         let sample = place.sample_command();
         let spec = redis_machine::table().resolve(&sample).map_err(|error| ApiError::internal(error.0))?;
-        admit_command(place.keyspace, spec, &sample)
-            .map_err(|shortage| ApiError::unavailable(shortage.cause))?;
+        admit_command(place.keyspace, spec).map_err(|shortage| ApiError::unavailable(shortage.cause))?;
         self.run_script(&place, script_call(&place, batch)).await
     }
 

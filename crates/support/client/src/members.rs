@@ -140,7 +140,7 @@ pub fn store_name<'a>(client: &'a Client, id: u64, name: &'a str) -> BoxFuture<'
     Box::pin(async move {
         let own = format!("{id:x}");
         let request = Names::from([(own.clone(), name.to_owned())]);
-        // etcd and earlier releases keep no names. The member is added all the same, and is found by its id.
+        // etcd keeps no names. The member is added all the same, and is found by its id.
         let Ok(stored) = client.api_send::<Names>(Method::POST, ADDED_MEMBERS_PATH, &request).await else {
             return Ok(());
         };

@@ -9,7 +9,7 @@ use crate::api::{ApiFailure, unless_not_found};
 use crate::connect::Client;
 
 impl Client {
-    /// The placement as the first member that answers knows it, which needs no quorum. `None` from an older version.
+    /// The placement as the first member that answers knows it, which needs no quorum. `None` from etcd.
     ///
     /// # Errors
     /// It could not be asked.

@@ -7,7 +7,7 @@ use report::failure::Failure;
 use super::api::{ApiFailure, unless_not_found};
 use super::connect::Client;
 use super::errors::CallError;
-use super::legacy;
+use super::etcd_status;
 use super::proto::pb;
 
 /// How one member is doing.
@@ -69,7 +69,7 @@ impl Client {
         Box::pin(async move {
             match unless_not_found(self.api_get(PATH).await)? {
                 Some(status) => Ok(Some(status)),
-                None => unless_not_found(legacy::fetch(self).await),
+                None => unless_not_found(etcd_status::fetch(self).await),
             }
         })
     }

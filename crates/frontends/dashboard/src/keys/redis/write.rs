@@ -146,7 +146,7 @@ fn admit(identity: &Identity, query: &Query, change: &Change) -> Result<(), ApiE
     };
     require(rights.as_ref(), &command)?;
     let spec = redis_machine::table().resolve(&command).map_err(|error| ApiError::internal(error.0))?;
-    admit_command(&query.keyspace, spec, &command).map_err(|shortage| no_space(&shortage.cause))
+    admit_command(&query.keyspace, spec).map_err(|shortage| no_space(&shortage.cause))
 }
 
 fn script_call(

@@ -1,9 +1,6 @@
-//! Examines a member that has no typed status, by its `/metrics`: an earlier release, or etcd.
+//! Examines a member of etcd, which has no typed status, by its `/metrics`.
 
-use api_types::DEFAULT_KEYSPACE;
-use api_types::groups::GroupStatus;
 use api_types::member_status::MemberStatus;
-use api_types::rings::RingStatus;
 use bytes::Bytes;
 use http::Method;
 
@@ -16,74 +13,17 @@ pub(crate) async fn fetch(client: &Client) -> Result<MemberStatus, ApiFailure> {
 }
 
 /// As much of a status as a page of metrics tells.
-pub fn status_of(metrics: &[u8]) -> MemberStatus {
-    let page = &Page(String::from_utf8_lossy(metrics).into_owned());
+fn status_of(metrics: &[u8]) -> MemberStatus {
+    let page = Page(String::from_utf8_lossy(metrics).into_owned());
     let count = |name| page.value(name).unwrap_or(0.0) as u64;
-    let release = page.samples("althing_build_info").find_map(|(labels, _)| label(labels, "version"));
-    let certificates = page.samples("althing_certificate_expiry_timestamp_seconds");
     MemberStatus {
-        groups: groups(page),
-        rings: rings(page),
-        release: release.map(str::to_owned),
-        is_encrypted: page.value("althing_encryption_directories").is_some(),
-        clock_seconds: page.value("althing_clock_timestamp_seconds"),
         log_sync_p99_seconds: page.slowest("etcd_disk_wal_fsync_duration_seconds"),
         round_trip_p99_seconds: page.slowest("etcd_network_peer_round_trip_time_seconds"),
         files_open: count("os_fd_used"),
         files_max: count("os_fd_limit"),
-        certificates: certificates
-            .map(|(labels, expires)| (label(labels, "port").unwrap_or_default().to_owned(), expires))
-            .collect(),
         has_no_vote: count("etcd_server_is_learner") == 1,
-        is_recovering: count("althing_recovering") == 1,
-        damaged_records: count("althing_log_damaged_at_start") + count("althing_scrub_damage_total"),
-        rebuilds: count("althing_state_rebuilds_total"),
-        mismatches: count("althing_state_mismatches_total"),
         ..MemberStatus::default()
     }
-}
-
-fn groups(page: &Page) -> Vec<GroupStatus> {
-    let group = |(labels, _): (&str, f64)| {
-        let value =
-            |name: &str| page.value_with(&format!("althing_group_{name}"), labels).map(|value| value as u64);
-        let number = |name| value(name).unwrap_or_default();
-        Some(GroupStatus {
-            keyspace: label(labels, "keyspace").filter(|name| *name != DEFAULT_KEYSPACE)?.to_owned(),
-            shard: label(labels, "shard")?.parse().ok()?,
-            has_leader: number("has_leader") > 0,
-            is_leader: number("is_leader") > 0,
-            is_catching_up: number("catching_up") > 0,
-            is_damaged: ["state_damaged", "log_damage_total", "state_mismatches_total"].map(number) != [0; 3],
-            term: number("epoch"),
-            index: number("committed_index"),
-            applied: number("applied_index"),
-            size_bytes: value("size_bytes").unwrap_or(number("disk_bytes")),
-            quota_bytes: number("quota_bytes"),
-            ..GroupStatus::default()
-        })
-    };
-    page.samples("althing_group_has_leader").filter_map(group).collect()
-}
-
-fn rings(page: &Page) -> Vec<RingStatus> {
-    let ring = |(labels, members): (&str, f64)| {
-        let number =
-            |name: &str| page.value_with(&format!("althing_eventual_{name}"), labels).unwrap_or(0.0) as u64;
-        Some(RingStatus {
-            keyspace: label(labels, "keyspace")?.to_owned(),
-            replicas: number("replicas"),
-            members: members as u64,
-            members_down: number("members_down"),
-            partitions_unavailable: number("partitions_unavailable"),
-            hints: number("hints"),
-            size_bytes: number("size_bytes"),
-            quota_bytes: number("quota_bytes"),
-            quorum: number("replicas") / 2 + 1,
-            ..RingStatus::default()
-        })
-    };
-    page.samples("althing_eventual_members").filter_map(ring).collect()
 }
 
 /// The text of one page.
@@ -105,11 +45,6 @@ impl Page {
     /// The value of a metric, the first if there are several.
     fn value(&self, name: &str) -> Option<f64> {
         self.samples(name).next().map(|(_, value)| value)
-    }
-
-    /// The value of the series that has exactly these `labels`.
-    fn value_with(&self, name: &str, labels: &str) -> Option<f64> {
-        self.samples(name).find(|(found, _)| *found == labels).map(|(_, value)| value)
     }
 
     /// What 99 of 100 durations were at most, of the series that is worst by that; `None` if there were none.
