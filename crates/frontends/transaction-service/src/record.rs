@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use atomic_commit::Outcome;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use service_kit::outbox::Message;
 use transaction_contract::operation::{Concurrency, ProtocolName, Target};
@@ -92,8 +91,7 @@ pub struct Record {
     pub targets: BTreeSet<Target>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(inline)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum State {
     /// It takes operations. Nothing is stored yet.
@@ -140,8 +138,7 @@ pub enum Role {
     Joiner,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(inline)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BranchState {
     /// Not known to be prepared.
@@ -159,12 +156,10 @@ pub enum BranchState {
     /// An operator said not to wait for it.
     Abandoned,
     /// It was offered, and its client never began it. It is not shown.
-    #[schemars(skip)]
     Unused,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(inline)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Event {
     pub at_ms: u64,
     pub event: String,

@@ -191,20 +191,6 @@ impl Term {
         self.progress().map(drop)
     }
 
-    /// Whether rows may hold what cluster version 1 lacks.
-    #[allow(dead_code, reason = "it goes with the gates of `resource add`")]
-    pub fn is_extended(&self) -> bool {
-        self.host.has(service_kit::Feature::ExtendedTransactions)
-    }
-
-    #[allow(dead_code, reason = "it goes with the gates of `resource add`")]
-    pub fn require_extended(&self, what: &str) -> Result<(), ApiError> {
-        let refusal = || {
-            ApiError::conflict(format_args!("{what} needs cluster version 2; run `althing upgrade finalize`"))
-        };
-        self.is_extended().then_some(()).ok_or_else(refusal)
-    }
-
     /// Runs a task until the epoch ends.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.tasks.spawn(Box::pin(task));

@@ -17,12 +17,14 @@ pub mod keyspace;
 pub mod load;
 pub mod member_status;
 pub mod operations;
+pub mod outbox;
 pub mod peer_test;
 pub mod placement;
 pub mod rdb;
 pub mod reshard;
 pub mod rings;
 pub mod saga;
+pub mod transaction;
 pub mod upgrade;
 pub mod work;
 

@@ -2,12 +2,16 @@
 
 use std::time::{Duration, SystemTime};
 
+use api_types::transaction::{
+    BranchView, BranchViewState, TransactionList, TransactionState, TransactionView,
+};
 use clap::Args;
 use http::Method;
 use report::escape;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 use crate::output;
 use crate::table::{Cell, Table};
 use client::Client;
@@ -52,26 +56,24 @@ struct Action {
 
 pub async fn list(client: &Client, args: &ListArgs) -> Outcome {
     let answer: Value = client.api_get(&format!("{PATH}?open={}&limit={}", args.open, args.limit)).await?;
-    if answer["incomplete"] == true {
+    let TransactionList::<TransactionView> { transactions, incomplete } = read(&answer)?;
+    if incomplete {
         output::warning("this list may be incomplete, because some records cannot be read");
     }
     if client.json {
         return output::json(&answer);
     }
-    let transactions = items(&answer["transactions"]);
     if transactions.is_empty() {
         return output::line(if args.open { "no open transactions" } else { "no transactions" });
     }
     let mut table = Table::new(&["id", "state", "began", "participants"]);
-    for transaction in transactions {
-        let participants: Vec<String> = items(&transaction["branches"]).iter().map(participant).collect();
+    for transaction in &transactions {
+        let participants: Vec<String> = transaction.branches.iter().map(participant).collect();
+        let began = transaction.began_at_ms.map(|ms| humantime::format_rfc3339_seconds(time(ms)).to_string());
         table.add_row([
             Cell::new(name(transaction)),
-            Cell::verdict(
-                state(transaction),
-                transaction["heuristic"] == false && transaction["in_doubt"] != true,
-            ),
-            Cell::new(humantime::format_rfc3339_seconds(time(&transaction["began_at_ms"]))),
+            Cell::verdict(state(transaction), !transaction.heuristic && !transaction.in_doubt),
+            Cell::new(began.as_deref().unwrap_or("-")),
             Cell::new(participants.join(", ")),
         ]);
     }
@@ -93,68 +95,91 @@ pub async fn resolve(client: &Client, id: &str, args: &ResolveArgs) -> Outcome {
     print(client, &client.with_timeout(RESOLVE_TIMEOUT).api_send(Method::POST, &path, &body).await?)
 }
 
-fn print(client: &Client, transaction: &Value) -> Outcome {
+fn print(client: &Client, answer: &Value) -> Outcome {
     if client.json {
-        return output::json(transaction);
+        return output::json(answer);
     }
-    let (id, protocol) = (name(transaction), text(&transaction["protocol"]));
-    let user = transaction.get("user").map(|user| format!(", by {}", text(user))).unwrap_or_default();
+    let transaction: TransactionView = read(answer)?;
+    let user = transaction.user.as_ref().map(|user| format!(", by {user}")).unwrap_or_default();
     output::line(escape::controls(format_args!(
-        "transaction {id}: {} ({protocol}{user})",
-        state(transaction)
+        "transaction {}: {} ({}{user})",
+        name(&transaction),
+        state(&transaction),
+        transaction.protocol
     )))?;
+    if transaction.began_at_ms.is_none() {
+        return output::line("only its id and its outcome are still kept");
+    }
     let mut branches = Table::new(&["participant", "state", "branch"]);
-    for branch in items(&transaction["branches"]) {
-        let state = Cell::verdict(text(&branch["state"]).replace('_', " "), branch["heuristic"] == false);
-        branches.add_row([Cell::new(participant(branch)), state, Cell::faint(text(&branch["xid"]))]);
+    for branch in &transaction.branches {
+        let state = Cell::verdict(branch_state(branch.state), !branch.heuristic);
+        branches.add_row([Cell::new(participant(branch)), state, Cell::faint(&branch.xid)]);
     }
     let mut timeline = Table::new(&["time", "event"]);
-    for event in items(&transaction["timeline"]) {
-        timeline.add_row([
-            humantime::format_rfc3339_millis(time(&event["at_ms"])).to_string(),
-            text(&event["event"]),
-        ]);
+    for event in transaction.timeline.unwrap_or_default() {
+        timeline.add_row([humantime::format_rfc3339_millis(time(event.at_ms)).to_string(), event.event]);
     }
     output::line(format_args!("\n{branches}\n\n{timeline}"))
 }
 
 /// With the id that tells it from other users' transactions, if it needs one.
-fn name(transaction: &Value) -> String {
-    let global_id = transaction.get("global_id").map(|id| format!(" ({})", text(id)));
-    text(&transaction["id"]) + &global_id.unwrap_or_default()
+fn name(transaction: &TransactionView) -> String {
+    match &transaction.global_id {
+        Some(global_id) => format!("{} ({global_id})", transaction.id),
+        None => transaction.id.clone(),
+    }
 }
 
-fn state(transaction: &Value) -> String {
-    let state = text(&transaction["state"]).replace('_', "-");
-    let is_decided = state == "committed" || state == "aborted";
-    if !is_decided && transaction["heuristic"] == true {
+fn state(transaction: &TransactionView) -> String {
+    let (state, is_decided) = match transaction.state {
+        TransactionState::Active => ("active", false),
+        TransactionState::Preparing => ("preparing", false),
+        TransactionState::PreCommitted => ("pre-committed", false),
+        TransactionState::Committed => ("committed", true),
+        TransactionState::Aborted => ("aborted", true),
+    };
+    if !is_decided && transaction.heuristic {
         return "in doubt".to_owned();
     }
-    if transaction["in_doubt"] == true {
+    if transaction.in_doubt {
         return format!("{state}, in doubt");
     }
-    let finishing = if is_decided && transaction["finished"] == false { ", finishing" } else { "" };
-    let damage = if transaction["heuristic"] == true { ", heuristic damage" } else { "" };
+    let finishing = if is_decided && !transaction.finished { ", finishing" } else { "" };
+    let damage = if transaction.heuristic { ", heuristic damage" } else { "" };
     format!("{state}{finishing}{damage}")
 }
 
-fn time(since_1970_ms: &Value) -> SystemTime {
-    SystemTime::UNIX_EPOCH + Duration::from_millis(since_1970_ms.as_u64().unwrap_or_default())
+fn branch_state(state: BranchViewState) -> &'static str {
+    match state {
+        BranchViewState::Active => "active",
+        BranchViewState::Prepared => "prepared",
+        BranchViewState::Committed => "committed",
+        BranchViewState::RolledBack => "rolled back",
+        BranchViewState::Mixed => "mixed",
+        BranchViewState::Unknown => "unknown",
+        BranchViewState::Abandoned => "abandoned",
+    }
+}
+
+fn time(since_1970_ms: u64) -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_millis(since_1970_ms)
 }
 
 /// The participant of a branch.
-pub fn participant(branch: &Value) -> String {
-    branch.get("resource").map_or_else(|| format!("keyspace {}", text(&branch["keyspace"])), text)
+pub fn participant(branch: &BranchView) -> String {
+    match &branch.resource {
+        Some(resource) => resource.clone(),
+        None => format!("keyspace {}", branch.keyspace.as_deref().unwrap_or("-")),
+    }
 }
 
-/// The elements of an array; none for anything else.
-pub fn items(value: &Value) -> &[Value] {
-    value.as_array().map_or(&[], Vec::as_slice)
+/// The view in an answer. `--json` prints the answer itself, so that it also has the fields that this command does not know.
+pub fn read<T: DeserializeOwned>(answer: &Value) -> Result<T, Failure> {
+    T::deserialize(answer).map_err(malformed)
 }
 
-/// A string without quotes, and anything else as JSON.
-pub fn text(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+pub fn malformed(error: serde_json::Error) -> Failure {
+    Failure::new(format_args!("the answer is malformed: {error}"))
 }
 
 /// The path of a transaction. Its id may be any text.

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use api_types::outbox::{Backlog, Backlogs, Discarded, MessageView, Messages};
 use clap::{ArgGroup, Args, Subcommand};
 use http::Method;
 use serde_json::{Value, json};
 
-use super::inspect::{items, text};
+use super::inspect::read;
 use crate::client::show::confirm;
 use crate::failure::Outcome;
 use crate::output;
@@ -61,55 +62,59 @@ async fn discard(client: &Client, receiver: &Receiver, mut body: Value) -> Outco
         body["subscriber"] = subscriber.as_str().into();
     }
     let answer: Value = client.api_send(Method::POST, &format!("{PATH}/discard"), &body).await?;
-    let count = counted(&answer["discarded"]);
+    let count = counted(read::<Discarded>(&answer)?.discarded);
     confirm(client, answer, format_args!("discarded {count}"))
 }
 
 /// A number of messages, with its noun.
-pub fn counted(count: &Value) -> String {
+pub fn counted(count: u64) -> String {
     format!("{count} {}", if count == 1 { "message" } else { "messages" })
 }
 
 /// A message's text, or its bytes in base64.
-pub fn body_cell(message: &Value) -> Cell {
-    match message["message_base64"].as_str() {
+pub fn body_cell(message: &MessageView) -> Cell {
+    match &message.message_base64 {
         Some(encoded) => Cell::new(format!("base64 {encoded}")),
-        None => Cell::new(text(&message["message"])),
+        None => Cell::new(&message.message),
     }
 }
 
 /// The age of a backlog's oldest message.
-pub fn age_cell(backlog: &Value) -> Cell {
-    Cell::new(duration_of(&backlog["oldest_age_ms"]).as_deref().unwrap_or("-"))
+pub fn age_cell(backlog: &Backlog) -> Cell {
+    Cell::new(backlog.oldest_age_ms.map(duration_of).as_deref().unwrap_or("-"))
 }
 
 /// Whether a backlog is being delivered, or why not.
-pub fn state_cell(backlog: &Value) -> Cell {
-    let failure = duration_of(&backlog["failing_for_ms"])
-        .map(|duration| format!("failing for {duration}: {}", text(&backlog["error"])));
-    Cell::verdict(failure.as_deref().unwrap_or("delivering"), failure.is_none())
+pub fn state_cell(backlog: &Backlog) -> Cell {
+    let Some(failing_for_ms) = backlog.failing_for_ms else { return Cell::verdict("delivering", true) };
+    let error = backlog.error.as_deref().unwrap_or("-");
+    Cell::verdict(format!("failing for {}: {error}", duration_of(failing_for_ms)), false)
 }
 
-fn duration_of(ms: &Value) -> Option<String> {
-    Some(humantime::format_duration(Duration::from_secs(ms.as_u64()? / 1000)).to_string())
+fn duration_of(ms: u64) -> String {
+    humantime::format_duration(Duration::from_secs(ms / 1000)).to_string()
 }
 
 async fn list(client: &Client) -> Outcome {
     let answer: Value = client.api_get(PATH).await?;
-    let backlogs = items(&answer["destinations"]);
-    if client.json || backlogs.is_empty() {
+    let Backlogs { destinations } = read(&answer)?;
+    if client.json || destinations.is_empty() {
         return confirm(client, answer, "no messages wait");
     }
     let mut table = Table::new(&["destination", "subscriber", "messages", "oldest", "state"]);
-    for backlog in backlogs {
-        let subscribers = items(&backlog["subscribers"]);
-        for row in if subscribers.is_empty() { std::slice::from_ref(backlog) } else { subscribers } {
+    for waiting in &destinations {
+        let mut receivers =
+            Vec::from_iter(waiting.subscribers.iter().map(|it| (it.url.as_str(), &it.backlog)));
+        if receivers.is_empty() {
+            receivers.push(("-", &waiting.backlog));
+        }
+        for (url, backlog) in receivers {
             table.add_row([
-                Cell::new(text(&backlog["destination"])),
-                Cell::new(row["url"].as_str().unwrap_or("-")),
-                Cell::new(&row["messages"]),
-                age_cell(row),
-                state_cell(row),
+                Cell::new(&waiting.destination),
+                Cell::new(url),
+                Cell::new(backlog.messages),
+                age_cell(backlog),
+                state_cell(backlog),
             ]);
         }
     }
@@ -126,9 +131,9 @@ async fn show(client: &Client, Receiver { destination, subscriber }: &Receiver) 
         ];
         let given = given.into_iter().filter_map(|(name, value)| Some((name, value?)));
         let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(given).finish();
-        let page: Value = client.api_get(&format!("{PATH}/messages?{query}")).await?;
-        messages.extend_from_slice(items(&page["messages"]));
-        from = page["next"].as_str().map(str::to_owned);
+        let page: Messages = client.api_get(&format!("{PATH}/messages?{query}")).await?;
+        messages.extend(page.messages);
+        from = page.next;
         if from.is_none() {
             break;
         }
@@ -141,8 +146,8 @@ async fn show(client: &Client, Receiver { destination, subscriber }: &Receiver) 
         );
     }
     let mut table = Table::new(&["id", "message"]);
-    for message in &messages {
-        table.add_row([Cell::new(text(&message["id"])), body_cell(message)]);
+    for waiting in &messages {
+        table.add_row([Cell::new(&waiting.message.id), body_cell(&waiting.message)]);
     }
     output::line(table)
 }

@@ -3,12 +3,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use api_types::transaction::{ResourceKind, ResourceList, ResourceView};
 use clap::{Args, Subcommand};
 use http::Method;
 use report::input;
 use serde_json::{Value, json};
 
-use super::inspect::{items, parse_name, text};
+use super::inspect::{parse_name, read};
 use crate::client::show::confirm;
 use crate::failure::{Failure, Outcome};
 use crate::output;
@@ -151,8 +152,9 @@ async fn add(client: &Client, args: &AddArgs) -> Outcome {
     }
     body["settings"] = json!(args.settings);
     let added: Value = client.api_send(Method::POST, PATH, &body).await?;
-    items(&added["warnings"]).iter().map(text).for_each(output::warning);
-    confirm(client, added.clone(), format_args!("resource {} is {}", args.name, text(&added["url"])))
+    let ResourceView { name, url, warnings, .. } = read(&added)?;
+    warnings.into_iter().flatten().for_each(output::warning);
+    confirm(client, added, format_args!("resource {name} is {url}"))
 }
 
 async fn list(client: &Client) -> Outcome {
@@ -160,21 +162,19 @@ async fn list(client: &Client) -> Outcome {
     if client.json {
         return output::json(&answer);
     }
-    let resources = items(&answer["resources"]);
+    let ResourceList::<ResourceView> { resources } = read(&answer)?;
     if resources.is_empty() {
         return output::line("no resources; `althing resource add NAME URL` registers one");
     }
     let mut table = Table::new(&["name", "url", "roles", "prepared", "last scan"]);
-    for resource in resources {
-        let roles: Vec<String> = items(&resource["roles"]).iter().map(text).collect();
-        let scan = match resource["scan_error"].as_str() {
+    for ResourceView { name, kind, url, roles, prepared, scan_error, .. } in resources {
+        let scan = match scan_error {
             Some(error) => Cell::verdict(error, false),
-            None if resource["kind"] == "http" => Cell::faint("not scanned"),
+            None if kind == ResourceKind::Http => Cell::faint("not scanned"),
             None => Cell::verdict("ok", true),
         };
-        let [name, url, prepared] =
-            ["name", "url", "prepared"].map(|field| Cell::new(text(&resource[field])));
-        table.add_row([name, url, Cell::new(roles.join(", ")), prepared, scan]);
+        let roles = Vec::from_iter(roles).join(", ");
+        table.add_row([Cell::new(name), Cell::new(url), Cell::new(roles), Cell::new(prepared), scan]);
     }
     output::line(table)
 }

@@ -3,13 +3,15 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use api_types::transaction::{BranchViewState, OperationResults, TransactionView};
 use http::{Method, StatusCode};
 use report::escape;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::inspect::{PATH, participant, path_of, text};
+use super::inspect::{PATH, malformed, participant, path_of, read};
 use super::operations::Operation;
 use crate::client::show::confirm;
 use crate::failure::{Failure, Outcome};
@@ -42,26 +44,6 @@ struct Request<'r> {
     operations: &'r [Operation],
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Answer {
-    id: String,
-    branches: Vec<Value>,
-    results: Vec<Output>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Output {
-    count: Option<u64>,
-    columns: Vec<String>,
-    /// Cells stay JSON text, so that numbers keep their digits.
-    rows: Vec<Vec<Box<RawValue>>>,
-    value: Option<String>,
-    error: Option<Value>,
-    message_id: Option<String>,
-}
-
 pub async fn run(
     client: &Client,
     own_id: Option<&str>,
@@ -80,7 +62,8 @@ pub async fn begin(client: &Client, settings: &Value) -> Outcome {
     // With an id, the leader first waits some seconds for an earlier attempt.
     let waiting = if settings["id"].is_null() { client.clone() } else { client.with_timeout(ANSWER_MARGIN) };
     let transaction: Value = waiting.api_send(Method::POST, &format!("{PATH}/begin"), settings).await?;
-    confirm(client, transaction.clone(), text(&transaction["id"]))
+    let TransactionView { id, .. } = read(&transaction)?;
+    confirm(client, transaction, id)
 }
 
 pub async fn execute(client: &Client, id: &str, operations: &[Operation]) -> Outcome {
@@ -124,6 +107,10 @@ async fn decide(client: &Client, id: &str, path: &str, body: &Request<'_>, attem
         {
             return report_failed(client, id, failure).await;
         }
+        // It may have committed, and no repetition will tell.
+        if matches!(&failure, ApiFailure::Refused { code, .. } if code == "forgotten") {
+            return Err(Failure::from(failure).exit_code(EXIT_UNKNOWN_OUTCOME));
+        }
         // After a lost answer, a refusal to serve says nothing about the first request. "Not found" does: it has no record.
         let is_definite = matches!(failure, ApiFailure::Refused { status: StatusCode::NOT_FOUND, .. });
         if !is_lost(&failure) && (lost_since.is_none() || is_definite) {
@@ -164,9 +151,8 @@ async fn report_failed(client: &Client, id: &str, failure: ApiFailure) -> Outcom
     Err(Failure::from(failure).next(format!("althing tx show {}", escape::shell_word(id))))
 }
 
-fn parse(answer: &RawValue) -> Result<Answer, Failure> {
-    serde_json::from_str(answer.get())
-        .map_err(|error| Failure::new(format_args!("the answer is malformed: {error}")))
+fn parse<T: DeserializeOwned>(answer: &RawValue) -> Result<T, Failure> {
+    serde_json::from_str(answer.get()).map_err(malformed)
 }
 
 /// On one line, although a `json` column keeps its line breaks.
@@ -178,9 +164,12 @@ fn print_committed(client: &Client, request: &Request<'_>, transaction: &RawValu
     if client.json {
         return print_json(transaction);
     }
-    let transaction = parse(transaction)?;
-    print_results(request.operations, &transaction)?;
-    for branch in transaction.branches.iter().filter(|branch| branch["state"] == "prepared") {
+    print_results(request.operations, &parse(transaction)?)?;
+    let transaction: TransactionView = parse(transaction)?;
+    if transaction.result_lost {
+        output::warning("it has committed before, and its results are no longer kept");
+    }
+    for branch in transaction.branches.iter().filter(|branch| branch.state == BranchViewState::Prepared) {
         output::warning(format_args!(
             "{} has not committed yet; the coordinator keeps trying",
             participant(branch)
@@ -190,7 +179,7 @@ fn print_committed(client: &Client, request: &Request<'_>, transaction: &RawValu
 }
 
 /// Prints what was read, and how many rows each statement matched.
-fn print_results(operations: &[Operation], answer: &Answer) -> Outcome {
+fn print_results(operations: &[Operation], answer: &OperationResults) -> Outcome {
     for (operation, result) in operations.iter().zip(&answer.results) {
         let field = |name| operation.get(name).map(|value| cell_text(value));
         let resource = field("resource").unwrap_or_default();
@@ -203,7 +192,7 @@ fn print_results(operations: &[Operation], answer: &Answer) -> Outcome {
         } else if let Some(count) = result.count {
             output::line(format_args!("{resource}: {count} {}", if count == 1 { "row" } else { "rows" }))?;
         } else if let Some(error) = &result.error {
-            output::line(escape::controls(format_args!("{resource}: failed: {}", text(&error["message"]))))?;
+            output::line(escape::controls(format_args!("{resource}: failed: {}", error.message)))?;
         } else if let Some(id) = &result.message_id {
             output::line(escape::controls(format_args!("message {id}")))?;
         } else if let Some(key) = field("get") {

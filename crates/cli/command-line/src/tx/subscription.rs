@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use api_types::outbox::{
+    Discarded, Retried, SetAsideMessage, SetAsideMessages, SubscriptionView, Subscriptions,
+};
 use clap::{ArgGroup, Args, Subcommand};
 use http::Method;
 use serde_json::{Value, json};
 
-use super::inspect::{items, parse_name, text};
+use super::inspect::{parse_name, read};
 use super::outbox::{age_cell, body_cell, counted, state_cell};
 use super::resource::read_url;
 use crate::client::show::confirm;
@@ -141,14 +144,14 @@ async fn put(
     body["url"] = url.map(read_url).transpose()?.into();
     let answer: Value = client.api_send(method, &subscription.path(), &body).await?;
     let Subscription { topic, name } = subscription;
-    let url = text(&answer["url"]);
+    let url = read::<SubscriptionView>(&answer)?.url.unwrap_or_default();
     confirm(client, answer, format_args!("subscription {name} of {topic} calls {url}"))
 }
 
 async fn list(client: &Client, topic: Option<&str>) -> Outcome {
     let query = topic.map(|topic| format!("?topic={}", encoded(topic))).unwrap_or_default();
     let answer: Value = client.api_get(&format!("{PATH}{query}")).await?;
-    let subscriptions = items(&answer["subscriptions"]);
+    let Subscriptions { subscriptions } = read(&answer)?;
     if client.json || subscriptions.is_empty() {
         return confirm(
             client,
@@ -156,29 +159,34 @@ async fn list(client: &Client, topic: Option<&str>) -> Outcome {
             "no subscriptions; `althing subscription add TOPIC NAME URL` adds one",
         );
     }
-    output::line(table_of(subscriptions))
+    output::line(table_of(&subscriptions))
 }
 
 async fn show(client: &Client, subscription: &Subscription) -> Outcome {
     let mut answer: Value = client.api_get(&subscription.path()).await?;
-    let mut set_aside: Value = client.api_get(&format!("{}/set-aside", subscription.path())).await?;
+    let SetAsideMessages { messages } = client.api_get(&format!("{}/set-aside", subscription.path())).await?;
     if client.json {
-        answer["set_aside_messages"] = set_aside["messages"].take();
+        answer["set_aside_messages"] = json!(messages);
         return output::json(&answer);
     }
-    let mut parts = vec![table_of(std::slice::from_ref(&answer)).to_string()];
-    if answer["url"].is_string() {
-        let [accept, seconds, parallel, calls, pause] =
-            ["accept", "timeout_seconds", "parallel", "set_aside_after", "retry_after_max_seconds"]
-                .map(|field| text(&answer[field]));
+    let view: SubscriptionView = read(&answer)?;
+    let mut parts = vec![table_of(std::slice::from_ref(&view)).to_string()];
+    if let SubscriptionView {
+        accept: Some(accept),
+        timeout_seconds: Some(seconds),
+        parallel: Some(parallel),
+        set_aside_after: Some(calls),
+        retry_after_max_seconds: Some(pause),
+        ..
+    } = view
+    {
         parts.push(format!("settings: --accept {accept} --call-timeout {seconds}s --parallel {parallel} --set-aside-after {calls} --retry-after-max {pause}s"));
     }
-    if let messages @ [_, ..] = items(&set_aside["messages"]) {
+    if !messages.is_empty() {
         let mut table = Table::new(&["set aside", "key", "error", "message"]);
-        for message in messages {
-            let [id, key, error] =
-                ["id", "key", "error"].map(|it| Cell::new(message[it].as_str().unwrap_or("-")));
-            table.add_row([id, key, error, body_cell(message)]);
+        for SetAsideMessage { message, error } in &messages {
+            let key = Cell::new(message.key.as_deref().unwrap_or("-"));
+            table.add_row([Cell::new(&message.id), key, Cell::new(error), body_cell(message)]);
         }
         parts.push(table.to_string());
     }
@@ -189,22 +197,25 @@ async fn remove(client: &Client, subscription: &Subscription, discard: bool) -> 
     let path = format!("{}?discard={discard}", subscription.path());
     let answer: Value = client.api_send(Method::DELETE, &path, &json!({})).await?;
     let Subscription { topic, name } = subscription;
-    let dropped =
-        if discard { format!("; discarded {}", counted(&answer["discarded"])) } else { String::new() };
+    let dropped = if discard {
+        format!("; discarded {}", counted(read::<Discarded>(&answer)?.discarded))
+    } else {
+        String::new()
+    };
     confirm(client, answer, format_args!("subscription {name} of {topic} removed{dropped}"))
 }
 
 async fn retry(client: &Client, Selection { subscription, id, all }: &Selection) -> Outcome {
-    let settings: Value = client.api_get(&subscription.path()).await?;
-    let call_timeout = Duration::from_secs(settings["timeout_seconds"].as_u64().unwrap_or(0));
+    let settings: SubscriptionView = client.api_get(&subscription.path()).await?;
+    let call_timeout = Duration::from_secs(settings.timeout_seconds.unwrap_or(0));
     let client = &client.with_timeout(TIMEOUT + call_timeout);
     let path = format!("{}/set-aside/retry", subscription.path());
     let mut delivered = 0;
     loop {
-        let answer: Value = client.api_send(Method::POST, &path, &json!({ "id": id, "all": all })).await?;
-        delivered += answer["delivered"].as_u64().unwrap_or(0);
-        if answer["remaining"].as_u64().unwrap_or(0) == 0 {
-            let count = counted(&delivered.into());
+        let answer: Retried = client.api_send(Method::POST, &path, &json!({ "id": id, "all": all })).await?;
+        delivered += answer.delivered;
+        if answer.remaining == 0 {
+            let count = counted(delivered as u64);
             return confirm(client, json!({ "delivered": delivered }), format_args!("delivered {count}"));
         }
     }
@@ -213,22 +224,27 @@ async fn retry(client: &Client, Selection { subscription, id, all }: &Selection)
 async fn discard(client: &Client, Selection { subscription, id, all }: &Selection) -> Outcome {
     let path = format!("{}/set-aside/discard", subscription.path());
     let answer: Value = client.api_send(Method::POST, &path, &json!({ "id": id, "all": all })).await?;
-    let count = counted(&answer["discarded"]);
+    let count = counted(read::<Discarded>(&answer)?.discarded);
     confirm(client, answer, format_args!("discarded {count}"))
 }
 
-fn table_of(subscriptions: &[Value]) -> Table {
+fn table_of(subscriptions: &[SubscriptionView]) -> Table {
     let mut table = Table::new(&["topic", "name", "url", "waiting", "oldest", "set aside", "state"]);
-    for row in subscriptions {
-        let [topic, name, waiting, set_aside] =
-            ["topic", "name", "messages", "set_aside"].map(|field| Cell::new(text(&row[field])));
-        let state = match row["url"] {
-            Value::Null => Cell::verdict("unsubscribed", false),
-            _ if row["messages"] == 0 => Cell::verdict("idle", true),
-            _ => state_cell(row),
+    for SubscriptionView { topic, name, url, backlog, set_aside, .. } in subscriptions {
+        let state = match url {
+            None => Cell::verdict("unsubscribed", false),
+            Some(_) if backlog.messages == 0 => Cell::verdict("idle", true),
+            Some(_) => state_cell(backlog),
         };
-        let url = Cell::new(row["url"].as_str().unwrap_or("-"));
-        table.add_row([topic, name, url, waiting, age_cell(row), set_aside, state]);
+        table.add_row([
+            Cell::new(topic),
+            Cell::new(name),
+            Cell::new(url.as_deref().unwrap_or("-")),
+            Cell::new(backlog.messages),
+            age_cell(backlog),
+            Cell::new(set_aside),
+            state,
+        ]);
     }
     table
 }

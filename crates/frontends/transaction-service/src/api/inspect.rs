@@ -3,11 +3,12 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use api_types::transaction::TransactionList;
 use etcd_machine::Need;
 use http::StatusCode;
 use percent_encoding::percent_decode_str;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use service_kit::{ApiError, Identity};
 use sim_hooks::{planted, reached};
 use transaction_contract::xid::{TransactionId, digest};
@@ -25,15 +26,6 @@ const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;
 /// After this long, a transaction in doubt is shown as its participants were last read.
 const EXAMINE_WAIT: Duration = Duration::from_secs(2);
-
-#[derive(Serialize, JsonSchema)]
-#[schemars(inline)]
-pub struct Transactions<'r> {
-    transactions: Vec<view::View<'r>>,
-    /// Present if transactions may be missing from the list, because their records are unreadable.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    incomplete: bool,
-}
 
 #[derive(Deserialize, JsonSchema)]
 #[schemars(inline)]
@@ -74,7 +66,7 @@ pub fn list(term: &Term, identity: &Identity, call: &Call) -> Result<Reply, ApiE
             transactions.push(view::summary(record));
         }
     }
-    Ok(Reply::ok(&Transactions { transactions, incomplete: unreadable > 0 }))
+    Ok(Reply::ok(&TransactionList { transactions, incomplete: unreadable > 0 }))
 }
 
 pub async fn show(term: &Term, identity: &Identity, id: &str) -> Result<Reply, ApiError> {

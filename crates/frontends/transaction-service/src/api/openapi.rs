@@ -1,21 +1,25 @@
 //! The OpenAPI operations of the coordinator.
 
+use api_types::outbox::{
+    Backlogs, Discarded, Messages, Retried, SetAsideMessages, SubscriptionView, Subscriptions,
+};
+use api_types::transaction::{ResourceList, TransactionList};
 use serving::routes::{Operation, Schema};
 use transaction_contract::xid::TransactionId;
 
 use super::enlist::{Enlist, Enlistment};
-use super::inspect::{Resolve, Transactions};
+use super::inspect::Resolve;
 use super::join::{Finished, Shared};
-use super::outbox::{Backlogs, Discard, Discarded, Messages};
-use super::resources::{self, Add, Removed, Resources, Role};
-use super::subscriptions::{self, Retried, Selection, SetAsideMessages, Settings, Subscriptions};
+use super::outbox::Discard;
+use super::resources::{self, Add, Removed, Role};
+use super::subscriptions::{Selection, Settings};
 use super::transactions::{Begin, Closing, Create, GivingUp, Operations, Results};
 use super::view::{Refusal, View};
 
 const NAME: Schema = Schema::of::<TransactionId>();
 const TRANSACTION: Schema = Schema::of::<View<'_>>();
 const RESOURCE: Schema = Schema::of::<resources::View>();
-const SUBSCRIPTION: Schema = Schema::of::<subscriptions::View>();
+const SUBSCRIPTION: Schema = Schema::of::<SubscriptionView>();
 const REFUSAL: Schema = Schema::of::<Refusal<'_>>();
 const OFFER: &str =
     "Up to 8 databases that the transaction may use, separated by commas. Their branches are in `offered`.";
@@ -32,7 +36,7 @@ pub fn list_transactions() -> Operation {
     .response(
         200,
         "Open ones first, oldest first; then finished ones, newest first.",
-        Schema::of::<Transactions<'_>>(),
+        Schema::of::<TransactionList<View<'_>>>(),
     )
 }
 
@@ -167,7 +171,7 @@ pub fn show_outbox() -> Operation {
         "Only those that the subscriber with this name or URL lacks.",
     )
     .query("from", Schema::of::<String>(), "The field `next` of the answer before.")
-    .response(200, "The messages, oldest first.", Schema::of::<Messages<'_>>())
+    .response(200, "The messages, oldest first.", Schema::of::<Messages>())
 }
 
 pub fn discard_outbox() -> Operation {
@@ -249,7 +253,7 @@ pub fn list_resources() -> Operation {
     Operation::new("resources", "listResources", "List the resources that the caller may use").response(
         200,
         "The resources.",
-        Schema::of::<Resources>(),
+        Schema::of::<ResourceList<resources::View>>(),
     )
 }
 

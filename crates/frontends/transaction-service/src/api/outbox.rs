@@ -2,91 +2,20 @@
 
 use std::sync::Arc;
 
+use api_types::outbox::{
+    Backlog, Backlogs, DestinationBacklog, Discarded, MessageView, Messages, SubscriberBacklog,
+    WaitingMessage,
+};
 use etcd_machine::Need;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-use service_kit::outbox::{Destination, Headers};
+use serde::Deserialize;
+use service_kit::outbox::{Destination, Message};
 use service_kit::topics::Subscriber;
 use service_kit::{ApiError, Identity};
 use transaction_outbox::{Selection, destination_name};
 
 use super::message::{Call, Reply};
 use crate::term::Term;
-
-#[derive(Serialize, JsonSchema)]
-#[schemars(inline)]
-pub struct Backlogs {
-    destinations: Vec<Backlog>,
-}
-
-#[derive(Serialize, JsonSchema)]
-#[schemars(rename = "OutboxBacklog")]
-struct Backlog {
-    /// `topic:NAME`, `stream:KEYSPACE:KEY` or `list:KEYSPACE:KEY`.
-    destination: String,
-    /// Of a topic, those that its slowest subscriber lacks.
-    messages: u64,
-    bytes: u64,
-    /// The age of the oldest one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    oldest_age_ms: Option<u64>,
-    /// For how long this leader has failed to deliver one of them.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    failing_for_ms: Option<u64>,
-    /// Why the last delivery failed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<String>,
-    /// Those for which messages wait.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    subscribers: Vec<SubscriberBacklog>,
-}
-
-#[derive(Serialize, JsonSchema)]
-#[schemars(rename = "OutboxSubscriber")]
-struct SubscriberBacklog {
-    /// The subscription's name.
-    name: String,
-    /// Without its secrets.
-    url: String,
-    messages: u64,
-    bytes: u64,
-    /// The age of the oldest one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    oldest_age_ms: Option<u64>,
-    /// For how long this leader has failed to deliver the next one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    failing_for_ms: Option<u64>,
-    /// Why the last delivery failed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<String>,
-}
-
-#[derive(Serialize, JsonSchema)]
-#[schemars(inline)]
-pub struct Messages<'m> {
-    messages: Vec<Waiting<'m>>,
-    /// Present if more follow. Pass it as `from`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    next: Option<String>,
-}
-
-#[derive(Serialize, JsonSchema)]
-#[schemars(rename = "OutboxMessage")]
-struct Waiting<'m> {
-    id: &'m str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<&'m str>,
-    /// In a message of bytes, those that are not UTF-8 are replaced.
-    message: String,
-    /// The exact message, if it was published as bytes.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    message_base64: Option<String>,
-    #[serde(default, skip_serializing_if = "Headers::is_empty")]
-    headers: Headers,
-    /// Who published it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    user: Option<&'m str>,
-}
 
 #[derive(Deserialize, JsonSchema)]
 #[schemars(inline)]
@@ -103,34 +32,41 @@ pub struct Discard {
     subscriber: Option<String>,
 }
 
-#[derive(Serialize, JsonSchema)]
-#[schemars(inline)]
-pub struct Discarded {
-    pub discarded: u64,
-}
-
 pub fn list(term: &Term, identity: &Identity) -> Result<Reply, ApiError> {
     identity.require(&[Need::Root])?;
     let subscriber =
         |(subscriber, backlog): &(Arc<Subscriber>, transaction_outbox::Backlog)| SubscriberBacklog {
             name: subscriber.name(),
             url: subscriber.url.to_string(),
-            messages: backlog.messages,
+            backlog: backlog_view(backlog),
             bytes: backlog.bytes,
-            oldest_age_ms: backlog.age_ms(),
-            failing_for_ms: backlog.failing_for_ms(),
-            error: backlog.error(),
         };
-    let backlogs = term.outbox.backlogs().into_iter().map(|(destination, backlog)| Backlog {
+    let backlogs = term.outbox.backlogs().into_iter().map(|(destination, backlog)| DestinationBacklog {
         destination: destination_name(&destination),
-        messages: backlog.messages,
+        backlog: backlog_view(&backlog),
         bytes: backlog.bytes,
-        oldest_age_ms: backlog.age_ms(),
-        failing_for_ms: backlog.failing_for_ms(),
-        error: backlog.error(),
         subscribers: backlog.subscribers.iter().map(subscriber).collect(),
     });
     Ok(Reply::ok(&Backlogs { destinations: backlogs.collect() }))
+}
+
+pub fn backlog_view(backlog: &transaction_outbox::Backlog) -> Backlog {
+    Backlog {
+        messages: backlog.messages,
+        oldest_age_ms: backlog.age_ms(),
+        failing_for_ms: backlog.failing_for_ms(),
+        error: backlog.error(),
+    }
+}
+
+pub fn message_view(message: &Message) -> MessageView {
+    MessageView {
+        id: message.id.clone(),
+        key: message.key.clone(),
+        message: message.body.to_string(),
+        message_base64: message.body.to_base64(),
+        headers: message.headers.clone(),
+    }
 }
 
 pub async fn show(term: &Term, identity: &Identity, call: &Call) -> Result<Reply, ApiError> {
@@ -145,14 +81,8 @@ pub async fn show(term: &Term, identity: &Identity, call: &Call) -> Result<Reply
         from,
     )
     .await?;
-    let messages = messages.iter().map(|it| Waiting {
-        id: &it.id,
-        key: it.key.as_deref(),
-        message: it.body.to_string(),
-        message_base64: it.body.to_base64(),
-        headers: it.headers.clone(),
-        user: it.owner.as_deref(),
-    });
+    let messages =
+        messages.iter().map(|it| WaitingMessage { message: message_view(it), user: it.owner.clone() });
     Ok(Reply::ok(&Messages { messages: messages.collect(), next: next.map(|index| index.to_string()) }))
 }
 

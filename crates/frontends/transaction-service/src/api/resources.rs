@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_types::transaction::{ResourceKind, ResourceList, ResourceView};
 use etcd_machine::{Need, RequestOp, Revision, TxnRequest};
 use http::StatusCode;
 use schemars::JsonSchema;
@@ -57,25 +58,10 @@ pub struct Add {
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "Resource")]
 pub struct View {
-    name: String,
-    kind: Kind,
-    /// Without the password.
-    url: String,
-    roles: BTreeSet<String>,
-    /// This cluster's prepared branches at the last scan.
-    prepared: usize,
-    scan_error: Option<String>,
+    #[serde(flatten)]
+    resource: ResourceView,
     #[serde(skip_serializing_if = "Option::is_none")]
     settings: Option<Settings>,
-    /// Only in the answer to adding it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    warnings: Option<Vec<String>>,
-}
-
-#[derive(Serialize, JsonSchema)]
-#[schemars(inline)]
-pub struct Resources {
-    resources: Vec<View>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -136,8 +122,9 @@ pub async fn add(term: &Arc<Term>, identity: &Identity, call: &Call) -> Result<R
     let view = view(term, &name, &resource)?;
     // Until the database has this leader's claim, a copy of the cluster would count as the original.
     recovery::start_scans(term);
-    tracing::info!(target: "audit", user = identity.name(), resource = name, url = view.url, "resource added");
-    Ok(Reply::ok(&View { warnings: Some(checked.warnings), ..view }))
+    tracing::info!(target: "audit", user = identity.name(), resource = name, url = view.resource.url, "resource added");
+    let resource = ResourceView { warnings: Some(checked.warnings), ..view.resource };
+    Ok(Reply::ok(&View { resource, settings: view.settings }))
 }
 
 fn configure(resource: &mut Resource, change: SettingsChange) -> Result<(), ApiError> {
@@ -191,7 +178,7 @@ pub fn list(term: &Term, identity: &Identity) -> Result<Reply, ApiError> {
             views.push(view(term, &name_of(&row), &resource)?);
         }
     }
-    Ok(Reply::ok(&Resources { resources: views }))
+    Ok(Reply::ok(&ResourceList { resources: views }))
 }
 
 pub async fn remove(term: &Term, identity: &Identity, name: &str, call: &Call) -> Result<Reply, ApiError> {
@@ -306,9 +293,14 @@ async fn write(term: &Term, name: &str, seen: Revision, operation: RequestOp) ->
 fn view(term: &Term, name: &str, resource: &Resource) -> Result<View, ApiError> {
     let address = resource.address().map_err(ApiError::internal)?;
     let scan = term.scans().get(&Target::Resource(name.to_owned())).cloned().unwrap_or_default();
-    Ok(View {
+    let shown = ResourceView {
         name: name.to_owned(),
-        kind: if resource.is_mysql { Kind::Mysql } else { address.kind },
+        kind: match address.kind {
+            Kind::Postgresql => ResourceKind::Postgresql,
+            Kind::Mariadb if !resource.is_mysql => ResourceKind::Mariadb,
+            Kind::Mariadb | Kind::Mysql => ResourceKind::Mysql,
+            Kind::Http => ResourceKind::Http,
+        },
         url: match address.kind {
             // A service's path may hold a token.
             Kind::Http => SecretUrl::new(address.redacted()).to_string(),
@@ -317,9 +309,9 @@ fn view(term: &Term, name: &str, resource: &Resource) -> Result<View, ApiError> 
         roles: grants::holders(&term.host, name, resource)?,
         prepared: scan.prepared.len(),
         scan_error: scan.error,
-        settings: (address.kind != Kind::Http).then(|| resource.settings()),
         warnings: None,
-    })
+    };
+    Ok(View { resource: shown, settings: (address.kind != Kind::Http).then(|| resource.settings()) })
 }
 
 fn check_role(role: &str) -> Result<(), ApiError> {

@@ -2,12 +2,15 @@
 
 use std::ops::RangeInclusive;
 
+use api_types::outbox::{
+    Discarded, Retried, SetAsideMessage, SetAsideMessages, SubscriptionView, Subscriptions,
+};
 use etcd_machine::{Scope, Verb};
 use percent_encoding::percent_decode_str;
 use schemars::JsonSchema;
 use secret::{HIDDEN, SecretUrl};
-use serde::{Deserialize, Serialize};
-use service_kit::outbox::{Headers, Queued};
+use serde::Deserialize;
+use service_kit::outbox::Queued;
 use service_kit::topics::{Accept, Subscriber, TIMEOUT_SECONDS_MAX, TOPIC_CHARS_MAX, TOPICS, Topic};
 use service_kit::{ApiError, Identity};
 use transaction_contract::xid::check_name;
@@ -16,7 +19,7 @@ use transaction_outbox::subscriptions::{self, SubscriptionName};
 use url::Url;
 
 use super::message::{Call, Reply};
-use super::outbox::Discarded;
+use super::outbox::{backlog_view, message_view};
 use crate::term::Term;
 
 const PARALLEL_DEFAULT: u32 = 16;
@@ -44,69 +47,6 @@ pub struct Settings {
     retry_after_max_seconds: Option<u32>,
 }
 
-#[derive(Serialize, JsonSchema)]
-#[schemars(inline)]
-pub struct Subscriptions {
-    subscriptions: Vec<View>,
-}
-
-/// The settings are absent if dtm's API has removed the subscription, and only messages that it had set aside are left.
-#[derive(Serialize, JsonSchema)]
-#[schemars(rename = "Subscription")]
-pub struct View {
-    topic: String,
-    name: String,
-    /// Without its secrets.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    url: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<String>")]
-    accept: Option<Accept>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    timeout_seconds: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    parallel: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    set_aside_after: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    retry_after_max_seconds: Option<u64>,
-    /// How many messages wait for delivery.
-    messages: u64,
-    /// The age of the oldest waiting message.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    oldest_age_ms: Option<u64>,
-    /// For how long this leader has failed to deliver a message.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    failing_for_ms: Option<u64>,
-    /// Why its last delivery failed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<String>,
-    /// How many messages are set aside.
-    set_aside: usize,
-}
-
-#[derive(Serialize, JsonSchema)]
-#[schemars(inline)]
-pub struct SetAsideMessages {
-    messages: Vec<SetAsideMessage>,
-}
-
-#[derive(Serialize, JsonSchema)]
-struct SetAsideMessage {
-    id: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<String>,
-    /// In a message of bytes, those that are not UTF-8 are replaced.
-    message: String,
-    /// The exact message, if it was published as bytes.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    message_base64: Option<String>,
-    #[serde(default, skip_serializing_if = "Headers::is_empty")]
-    headers: Headers,
-    /// Why it was set aside.
-    error: String,
-}
-
 /// Either `id` or `all`.
 #[derive(Deserialize, JsonSchema)]
 #[schemars(rename = "SetAsideSelection")]
@@ -116,15 +56,6 @@ pub struct Selection {
     id: Option<String>,
     /// All messages that are set aside.
     all: Option<bool>,
-}
-
-#[derive(Serialize, JsonSchema)]
-#[schemars(inline)]
-pub struct Retried {
-    /// How many messages the subscriber has taken.
-    delivered: usize,
-    /// How many were not tried for lack of time. Repeat the request for them.
-    remaining: usize,
 }
 
 /// `path` is what follows `subscriptions`.
@@ -211,11 +142,7 @@ async fn remove(term: &Term, name: &SubscriptionName, call: &Call) -> Result<Rep
 async fn list_set_aside(term: &Term, name: &SubscriptionName) -> Result<Reply, ApiError> {
     find(term, name).await?;
     let shown = |DeadLetter { queued: Queued { message, .. }, error, .. }| SetAsideMessage {
-        id: message.id,
-        key: message.key,
-        message: message.body.to_string(),
-        message_base64: message.body.to_base64(),
-        headers: message.headers,
+        message: message_view(&message),
         error,
     };
     let letters = set_aside::list(&term.outbox, name, None).await?;
@@ -252,22 +179,22 @@ async fn find(term: &Term, name: &SubscriptionName) -> Result<Option<Subscriber>
     }
 }
 
-fn view(term: &Term, name: &SubscriptionName, subscriber: Option<&Subscriber>) -> View {
+fn view(term: &Term, name: &SubscriptionName, subscriber: Option<&Subscriber>) -> SubscriptionView {
     let backlog =
         subscriber.map(|it| term.outbox.backlog_of(&name.destination(), &it.cursor())).unwrap_or_default();
-    View {
+    SubscriptionView {
         topic: name.topic.clone(),
         name: name.name.clone(),
         url: subscriber.map(|it| it.url.to_string()),
-        accept: subscriber.map(|it| it.accept.unwrap_or_default()),
+        accept: subscriber.map(|it| match it.accept.unwrap_or_default() {
+            Accept::Dtm => "dtm".to_owned(),
+            Accept::AnySuccess => "2xx".to_owned(),
+        }),
         timeout_seconds: subscriber.map(|it| it.timeout().as_secs()),
         parallel: subscriber.map(Subscriber::parallel),
         set_aside_after: subscriber.map(|it| it.set_aside_after.unwrap_or(0)),
         retry_after_max_seconds: subscriber.map(|it| it.retry_after_max().as_secs()),
-        messages: backlog.messages,
-        oldest_age_ms: backlog.age_ms(),
-        failing_for_ms: backlog.failing_for_ms(),
-        error: backlog.error(),
+        backlog: backlog_view(&backlog),
         set_aside: term.outbox.set_aside_count(name),
     }
 }

@@ -1,5 +1,6 @@
 //! A transaction as clients see it.
 
+use api_types::transaction::{BranchView, BranchViewState, TimelineEvent, TransactionState, TransactionView};
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -10,34 +11,19 @@ use transaction_contract::xid::TransactionId;
 
 use super::enlist::Enlistment;
 use super::message::{Reply, unknown_outcome};
-use crate::record::{BranchState, Event, Record, State};
+use crate::record::{BranchRecord, BranchState, Record, State};
 
 const ALREADY_COMMITTED: &str = "already_committed";
 
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "Transaction")]
 pub struct View<'r> {
-    id: &'r TransactionId,
-    /// Present if another user had the same `id`. It names the transaction for `root`, in branches, and in calls to services.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    global_id: Option<&'r TransactionId>,
-    state: State,
-    /// Whether it is decided and every branch has ended.
-    finished: bool,
-    /// Whether a branch ended against the decision, or may have.
-    heuristic: bool,
-    /// Present while it is paused until an operator resumes or resolves it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    in_doubt: bool,
-    protocol: ProtocolName,
+    #[serde(flatten)]
+    summary: TransactionView,
     concurrency: Concurrency,
-    began_at_ms: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    user: Option<&'r str>,
     /// Why it aborted.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'r BranchError>,
-    branches: Vec<BranchView>,
     /// One for each operation of a one-shot transaction. A repetition may lack them if they exceed 4 KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<Vec<Output>>")]
@@ -45,9 +31,6 @@ pub struct View<'r> {
     /// What its client has stored with the commit. Lists leave it out.
     #[serde(skip_serializing_if = "Option::is_none")]
     result: Option<&'r Json>,
-    /// Present if it had a `result` or `results`, which are no longer kept.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    result_lost: bool,
     /// Only in the answer to `begin`: one for each resource in `enlist`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     enlisted: Vec<Enlistment>,
@@ -56,8 +39,6 @@ pub struct View<'r> {
     /// Only in the answer to a commit with `chain`, and not if the coordinator is busy.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<Chained>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    timeline: Option<&'r [Event]>,
 }
 
 /// An active transaction that was begun by the commit of another. Its time-out starts 100 ms after that. It need not be aborted if it is not used.
@@ -95,52 +76,63 @@ pub struct Refusal<'r> {
     transaction: Option<View<'r>>,
 }
 
-#[derive(Serialize, JsonSchema)]
-#[schemars(rename = "TransactionBranch")]
-struct BranchView {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    resource: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    keyspace: Option<String>,
-    xid: String,
-    state: BranchState,
-    heuristic: bool,
-    /// Why the last try to finish it failed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<String>,
-}
-
 /// Without results and timeline.
 pub fn summary(record: &Record) -> View<'_> {
-    let branches = record.known_branches().into_iter().map(|branch| BranchView {
-        resource: if let Target::Resource(name) = &branch.target { Some(name.clone()) } else { None },
-        keyspace: if let Target::Keyspace(name) = &branch.target { Some(name.clone()) } else { None },
-        xid: record.xid(branch.number).to_string(),
-        state: branch.state,
-        heuristic: branch.is_damaged,
-        error: branch.error,
-    });
-    View {
-        id: record.client_id(),
-        global_id: record.chosen_id.as_ref().map(|_| &record.id),
-        state: record.state,
+    let branches = record.known_branches().into_iter().filter_map(|branch| branch_view(record, branch));
+    let summary = TransactionView {
+        id: record.client_id().to_string(),
+        global_id: record.chosen_id.as_ref().map(|_| record.id.to_string()),
+        state: match record.state {
+            State::Active => TransactionState::Active,
+            State::Preparing => TransactionState::Preparing,
+            State::PreCommitted => TransactionState::PreCommitted,
+            State::Committed => TransactionState::Committed,
+            State::Aborted => TransactionState::Aborted,
+        },
         finished: record.is_finished(),
         heuristic: record.is_heuristic(),
         in_doubt: record.is_held || record.is_in_doubt,
-        protocol: record.protocol,
-        concurrency: record.concurrency,
+        protocol: match record.protocol {
+            ProtocolName::TwoPhase => "2pc".to_owned(),
+            ProtocolName::ThreePhase => "3pc".to_owned(),
+        },
         began_at_ms: record.timeline.first().map(|event| event.at_ms),
-        user: record.user.as_deref(),
-        reason: record.reason.as_ref().filter(|_| record.state == State::Aborted),
+        user: record.user.clone(),
         branches: branches.collect(),
+        result_lost: record.is_result_lost,
+        timeline: None,
+    };
+    View {
+        summary,
+        concurrency: record.concurrency,
+        reason: record.reason.as_ref().filter(|_| record.state == State::Aborted),
         results: None,
         result: None,
-        result_lost: record.is_result_lost,
         enlisted: Vec::new(),
         extensions: Extensions::default(),
         next: None,
-        timeline: None,
     }
+}
+
+/// `None` for a branch that was offered and never begun.
+fn branch_view(record: &Record, branch: BranchRecord) -> Option<BranchView> {
+    let state = match branch.state {
+        BranchState::Active => BranchViewState::Active,
+        BranchState::Prepared => BranchViewState::Prepared,
+        BranchState::Committed => BranchViewState::Committed,
+        BranchState::RolledBack => BranchViewState::RolledBack,
+        BranchState::Mixed => BranchViewState::Mixed,
+        BranchState::Unknown => BranchViewState::Unknown,
+        BranchState::Abandoned => BranchViewState::Abandoned,
+        BranchState::Unused => return None,
+    };
+    let (resource, keyspace) = match branch.target {
+        Target::Resource(name) => (Some(name), None),
+        Target::Keyspace(name) => (None, Some(name)),
+        Target::Outbox => (None, None),
+    };
+    let xid = record.xid(branch.number).to_string();
+    Some(BranchView { resource, keyspace, xid, state, heuristic: branch.is_damaged, error: branch.error })
 }
 
 pub fn begun(record: &Record, Chained { enlisted, extensions, .. }: Chained) -> Reply {
@@ -152,7 +144,10 @@ pub fn with_timeline(record: &Record) -> Reply {
     if record.is_duplicate() && record.id.stem().is_none() {
         return outcome(record);
     }
-    Reply::ok(&View { timeline: Some(&record.timeline), ..with_result(record) })
+    let mut view = with_result(record);
+    let events = record.timeline.iter().map(|it| TimelineEvent { at_ms: it.at_ms, event: it.event.clone() });
+    view.summary.timeline = Some(events.collect());
+    Reply::ok(&view)
 }
 
 /// The answer to another try under the id of a transaction that has committed.
@@ -213,4 +208,28 @@ pub fn outcome_and_next(record: &Record, next: Option<Chained>) -> Reply {
         (State::Aborted, false) => ("aborted", format!("transaction {id} aborted{reason}")),
     };
     Reply::new(StatusCode::CONFLICT, &Refusal { error, message, result_lost: false, transaction: Some(view) })
+}
+
+#[cfg(test)]
+mod tests {
+    use api_types::transaction::OperationResult;
+
+    use super::*;
+
+    #[test]
+    fn the_commands_read_each_part_of_a_result_that_they_print() {
+        let output = Output {
+            count: Some(1),
+            columns: Some(vec!["price".to_owned()]),
+            types: None,
+            rows: Some(vec![Json::parse("[1.50]").unwrap()]),
+            value: Some(Some("placed".to_owned())),
+            message_id: Some("m".to_owned()),
+            error: Some(BranchError::unavailable("down")),
+        };
+        let read: OperationResult = Json::of(&output).read().unwrap();
+        assert_eq!((read.count, &read.columns[0][..], read.rows[0][0].get()), (Some(1), "price", "1.50"));
+        let texts = [read.value.unwrap(), read.message_id.unwrap(), read.error.unwrap().message];
+        assert_eq!(texts, ["placed", "m", "down"]);
+    }
 }
