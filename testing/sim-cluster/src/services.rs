@@ -45,8 +45,6 @@ pub const MEMORY_ONLY_KEYSPACE: &str = "volatile";
 pub const CLIENT_TLS: &str = "client-tls";
 /// It needs a small member.
 pub const CACHE: &str = "evicting-cache";
-/// It needs `--strict-consul`.
-pub const NODE_NAMES: &str = "node-names";
 const SYSTEM_QUOTA: &str = "system-quota";
 
 const WEIGHT_MAX: u64 = 16;
@@ -166,7 +164,7 @@ const EXTRAS: &[Service] = &[
     service!(SYSTEM_QUOTA, 50, |cluster| SystemQuota::new(cluster)?).in_system(),
     // Only if it is named, since its short retention allows no other workload in `system`. These features can lose commits.
     service!(old_ids::SERVICE, 0, old_ids::OldIds).in_system().excluding(&[Feature::Restore, Feature::Disks]),
-    service!(NODE_NAMES, 8, |cluster| Inserts(NodeNames(cluster.addresses("default")))).in_system(),
+    service!("node-names", 8, |cluster| Inserts(NodeNames(cluster.addresses("default")))).in_system(),
     service!("memcached-tickets", 12, Tickets(Items)).on("memcached", None),
     service!("zookeeper-tickets", 12, Tickets(Znodes("zookeeper"))).on("zookeeper", None),
     service!("growing-values", 6, Growth("bounded")).on("bounded", Some(Growth::KEYSPACE_OPTIONS)),

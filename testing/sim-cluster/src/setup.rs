@@ -200,7 +200,6 @@ impl Setup {
                 _ => {}
             }
         }
-        flags.extend(self.has_service(crate::services::NODE_NAMES).then(|| "--strict-consul".to_owned()));
         flags.extend(self.has_service(crate::old_ids::SERVICE).then(|| crate::old_ids::FLAG.to_owned()));
         flags.extend(self.has_service(outside::SERVICE).then(|| format!("--backup-to={}", outside::SHARE)));
         // So that the calls of sagas queue. These two services would take the wait for a fault.
