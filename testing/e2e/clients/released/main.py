@@ -23,8 +23,9 @@ DATA = Path(__file__).parent / "data"
 MEMBERS = (1, 2, 3)
 # The cluster version of the last release. Older data is raised to it, and no further.
 OLDEST_SERVED = 7
-# A member refuses or times out until its groups have elected leaders.
-PATIENCE_SECONDS = 90
+# A member refuses or times out until its groups have elected leaders and replayed their logs. That of 0.2.0 has scripts which take a
+# development build many seconds of CPU.
+PATIENCE_SECONDS = 300
 
 
 def once_served(call: Callable[[], Any]) -> Any:
