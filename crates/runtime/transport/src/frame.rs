@@ -19,7 +19,7 @@
 //! Integers are little-endian. A frame's length and its first checksum cover kind and payload. The decoder guarantees:
 //!
 //! - Bytes that `encode` did not write give a [`FrameError`], never a panic.
-//! - It allocates at most a few megabytes more than twice what has arrived, and never more than one frame of the maximum length.
+//! - It allocates in proportion to what has arrived, and never more than one frame of the maximum length.
 //! - It detects a corrupt header before it waits for the payload. Otherwise a wrong length of some megabytes would swallow
 //!   hours of heartbeats, and the peer would receive nothing for that long.
 

@@ -7,9 +7,8 @@ use bytes::Bytes;
 
 use super::{FrameError, HEADER_LEN, first_body, read_header};
 
-/// How far a frame's buffer is allocated ahead of its bytes. Nearly all frames are shorter, so they are never moved, and a bare header
-/// claims little memory. Beyond it the buffer doubles.
-const AHEAD_BYTES_MAX: usize = 4 << 20;
+/// A frame's buffer is at most this many times what has arrived of the frame, so a bare header claims no memory.
+const GROWTH_MAX: usize = 16;
 
 /// The frame that one connection is in the middle of.
 #[derive(Debug, Default)]
@@ -43,10 +42,12 @@ impl Assembler {
     /// Takes the rest of the header from `input`, or else of the body. Returns what is left.
     fn extend<'a>(&mut self, input: &'a [u8]) -> Result<&'a [u8], FrameError> {
         let body_len = read_header(&self.partial)?.map_or(0, |header| header.len);
-        let missing = HEADER_LEN + body_len - self.partial.len();
-        let (taken, rest) = input.split_at(missing.min(input.len()));
-        if self.partial.capacity() < self.partial.len() + taken.len() {
-            self.partial.reserve_exact(missing.min(AHEAD_BYTES_MAX.max(self.partial.len())));
+        let frame_len = HEADER_LEN + body_len;
+        let (taken, rest) = input.split_at(input.len().min(frame_len - self.partial.len()));
+        let room_max = GROWTH_MAX * (self.partial.len() + taken.len());
+        // It grows long before it is full, so only the first eighth of a frame is ever moved.
+        if self.partial.capacity() < frame_len.min(room_max / 2) {
+            self.partial.reserve_exact(frame_len.min(room_max) - self.partial.len());
         }
         self.partial.extend_from_slice(taken);
         Ok(rest)
@@ -70,12 +71,13 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_not_moved_while_it_arrives() {
+    fn a_frame_is_not_moved_after_its_first_eighth() {
         let frame = protocol_frame(&Bytes::from(vec![7; 1 << 20])).joined();
         let (mut assembler, mut bodies) = (Assembler::default(), Vec::new());
-        assembler.feed(&frame[..100], &mut bodies).unwrap();
+        let (first, rest) = frame.split_at(frame.len().div_ceil(8));
+        first.chunks(1_000).for_each(|piece| assembler.feed(piece, &mut bodies).unwrap());
         let place = assembler.partial[HEADER_LEN..].as_ptr();
-        frame[100..].chunks(1_000).for_each(|piece| assembler.feed(piece, &mut bodies).unwrap());
+        rest.chunks(1_000).for_each(|piece| assembler.feed(piece, &mut bodies).unwrap());
         assert_eq!(bodies[0].as_ptr(), place);
     }
 
@@ -84,7 +86,7 @@ mod tests {
         let mut header = frame_header(FRAME_LEN_MAX as u32, 0);
         let mut assembler = Assembler::default();
         assembler.feed(&[&header[..], &[0]].concat(), &mut Vec::new()).unwrap();
-        assert!(assembler.partial.capacity() <= HEADER_LEN + AHEAD_BYTES_MAX);
+        assert!(assembler.partial.capacity() <= GROWTH_MAX * (HEADER_LEN + 1));
 
         header[1] ^= 1;
         let mut assembler = Assembler::default();
