@@ -355,6 +355,19 @@ func TestWorkThatCannotJoinCommitsAloneOnlyIfItSaysSo(t *testing.T) {
 	expectMarks(t, databases, "go-separate", 1)
 }
 
+func TestWorkThatOutlivesItsTransactionDoesNotBeginAnother(t *testing.T) {
+	client, _ := setUp(t)
+	for _, failure := range []error{errors.New("the outer work fails"), nil} {
+		var inherited context.Context
+		_ = client.Transact(ctx, althing.TxOptions{}, func(outer *althing.Tx) error {
+			inherited = outer.Context(ctx)
+			return failure
+		})
+		err := client.TransactWithRetry(inherited, althing.TxOptions{}, func(*althing.Tx) error { return nil })
+		check(t, errors.Is(err, althing.ErrTxDone), err)
+	}
+}
+
 func TestAClientThatHangsLosesItsRowsAndIsToldWhy(t *testing.T) {
 	client, databases := setUp(t)
 	err := client.Transact(ctx, althing.TxOptions{Timeout: 2 * time.Second}, func(tx *althing.Tx) error {
