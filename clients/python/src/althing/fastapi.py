@@ -112,6 +112,8 @@ class _Call:
 
     def respond_to(self, error: ErrorResponse | Error) -> Response:
         if isinstance(error, ErrorResponse):
+            # FastAPI would run the endpoint's background tasks after any response, although their work is rolled back.
+            _, _, self._tasks.tasks[:] = self._before
             return error.response
         self._undo()
         reply = reply_to(error, self._own)

@@ -244,6 +244,21 @@ def test_fastapi_rewinds_uploads_and_runs_only_the_committed_attempts_tasks(name
     assert [it["name"] for it in app.openapi()["paths"]["/"]["post"]["parameters"]] == ["Idempotency-Key"]
 
 
+def test_fastapi_drops_the_tasks_of_an_endpoint_whose_status_rolls_back(name: str) -> None:
+    app, done = FastAPI(), []
+
+    def audit(tasks: BackgroundTasks) -> None:
+        tasks.add_task(done.append, "of a dependency")
+
+    @app.post("/", dependencies=[Depends(audit)])
+    @althing.fastapi.idempotent(owner=None)
+    def pay(tx: althing.Transaction, response: Response, tasks: BackgroundTasks) -> None:
+        tasks.add_task(done.append, "receipt")
+        response.status_code = 402
+
+    assert (TestClient(app).post("/", headers={"Idempotency-Key": name}).status_code, done) == (402, ["of a dependency"])
+
+
 @pytest.mark.parametrize(("owner", "error"), [(None, ResponseValidationError), (lambda: object(), TypeError)])
 def test_fastapi_commits_nothing_for_a_bad_response_or_owner(name: str, owner: Any, error: type[Exception]) -> None:
     app = FastAPI()
