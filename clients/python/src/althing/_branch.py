@@ -10,9 +10,10 @@ from sqlalchemy.exc import DBAPIError
 from sqlalchemy.orm import Session, SessionTransaction
 
 from ._errors import Aborted, Error
-from ._escapes import ENLISTED
+from ._guard import ENLISTED
 from ._savepoints import Savepoints
 from ._script import Parameters, begin_statements, prepare_statements, with_prepare
+from ._writes import count_writes, rows_of
 
 
 class _HeldListeners:
@@ -74,11 +75,12 @@ class Branch:
     def __init__(self, engine: Engine, script: dict[str, Any], savepoints: Savepoints) -> None:
         self._script = script
         self._savepoints = savepoints
-        self._is_postgres = script["kind"] == "postgresql"
+        self.resource: str = script["resource"]
+        self.is_postgres = script["kind"] == "postgresql"
         # Whether the driver can send several statements at once.
         self._joins = engine.dialect.driver in ("psycopg", "psycopg2")
         self.vote: dict[str, str] = {}
-        if engine.dialect.name not in (["postgresql"] if self._is_postgres else ["mysql", "mariadb"]):
+        if engine.dialect.name not in (["postgresql"] if self.is_postgres else ["mysql", "mariadb"]):
             raise Error(f"resource {script['resource']} is {script['kind']}, but the engine is for {engine.dialect.name}")
         self.connection = engine.connect()
         ENLISTED.add(self.connection)
@@ -95,7 +97,7 @@ class Branch:
 
     def flush(self) -> None:
         if not self._transaction.is_active or self.connection.invalidated:
-            raise Aborted(f"the branch in {self._script['resource']} was rolled back inside the block")
+            raise Aborted(f"the branch in {self.resource} was rolled back inside the block")
         if "session" in vars(self):
             self.session.commit()
 
@@ -118,7 +120,7 @@ class Branch:
             try:
                 if "session" in vars(self):
                     Session.close(self.session)
-                if self.vote and not self._is_postgres:
+                if self.vote and not self.is_postgres:
                     self._skip_rollbacks()
                 self.connection.rollback()
             except BaseException:
@@ -132,11 +134,19 @@ class Branch:
     def may_be_disconnect(self, error: BaseException) -> bool:
         return isinstance(error, DBAPIError) and error.connection_invalidated
 
+    def count_writes(self) -> int | None:
+        return count_writes(lambda query: rows_of(self.connection.connection, query), self.is_postgres)
+
+    def unflushed(self) -> list[object]:
+        return [*self.session.new, *self.session.dirty, *self.session.deleted] if "session" in vars(self) else []
+
     def _begin(self) -> None:
         self._transaction = self.connection.begin()
-        if self._is_postgres and getattr(self.connection.connection.dbapi_connection, "autocommit", False):
+        if self.is_postgres and getattr(self.connection.connection.dbapi_connection, "autocommit", False):
             raise Error("an engine with isolation_level=AUTOCOMMIT cannot take part in a transaction")
         self._run(begin_statements(self._script, joined=self._joins))
+        self._savepoints.add(self)
+        event.listen(self.connection, "before_cursor_execute", self._announce)
         event.listen(self.connection, "after_cursor_execute", self._observe)
         event.listen(self.connection, "commit", _refuse_commit)
         event.listen(self.connection, "rollback", self._roll_back)
@@ -153,7 +163,7 @@ class Branch:
         event.listen(self.connection, "before_cursor_execute", self._refuse_statement)
 
     def _refuse_statement(self, *_: object) -> Never:
-        self._savepoints.failure = Aborted(f"the branch in {self._script['resource']} has had its last statement")
+        self._savepoints.failure = Aborted(f"the branch in {self.resource} has had its last statement")
         raise self._savepoints.failure
 
     def _bind(self, statement: str, parameters: Parameters) -> str:
@@ -173,6 +183,10 @@ class Branch:
                 if result.returns_rows and isinstance(value := result.scalar(), str):
                     text = value
         return text
+
+    def _announce(self, _connection: Connection, _cursor: object, statement: str, *_: object) -> None:
+        if not self.vote:
+            self._savepoints.announce(self, statement)
 
     def _observe(self, _connection: Connection, _cursor: object, statement: str, *_: object) -> None:
         self._savepoints.observe(self, statement)

@@ -11,7 +11,7 @@ from django import db
 from django.db import transaction as local
 
 from ._client import Client
-from ._errors import Aborted, AlreadyCommitted, Error, Refused
+from ._errors import Aborted, AlreadyCommitted, Error, GuardFailed, Refused
 from ._lock import Lock
 from ._savepoints import Operation
 from ._transaction import Destination, OwnId, Transaction, last_write
@@ -69,7 +69,9 @@ class TestCaseTransaction(Transaction):
         local.on_commit(hook, using=self._alias)
 
     def guard(self, lock: Lock) -> None:
-        self._guard_by_key(lock)
+        """Nothing commits in the cluster, so it only looks whether the lock is held now."""
+        if self._send([{"get": lock.key, "keyspace": lock.keyspace}])[0].get("value") is None:
+            raise self._fail(GuardFailed(f"the lock {lock.name} is no longer held"))
 
     def _begin(self) -> dict[str, Any]:
         for ids in (_IDS.get(block, {}) for block in _own_blocks()):
@@ -105,7 +107,7 @@ class TestCaseTransaction(Transaction):
         _COMMITTED.setdefault(_own_blocks()[-1], []).extend(self._writes)
         if self._own:
             _IDS.setdefault(_own_blocks()[-1], {})[self._own.id] = (self._own.fingerprint, self._result)
-        self.finished = True
+        self.finished = self._has_committed = True
 
     def _abort(self) -> None:
         """There is nothing to tell the cluster."""

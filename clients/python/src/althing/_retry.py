@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 from ._blocks import completed, refuse_deferred
 from ._client import Answer, Client, ResultLost, default_client
 from ._errors import Aborted, AlreadyCommitted, OutcomeUnknown, Refused, Unavailable
-from ._nesting import open_block, refuse_inside_block
+from ._nesting import open_block, refuse_inside_block, refuse_inside_django_atomic
 from ._sql_errors import is_serialization_failure
 from ._transaction import OwnId, Transaction, ending_of, running, transaction
 
@@ -66,6 +66,7 @@ def once(
     """
     refuse_deferred(work)
     refuse_inside_block("once")
+    refuse_inside_django_atomic()
     own, cluster = OwnId(id, fingerprint), client or default_client()
     try:
         return repeat(lambda: running(Transaction(cluster, timeout, own=own)), lambda tx: tx._keep_result(completed(work(tx))), cluster)
@@ -97,6 +98,7 @@ def submit(id: str, request: Mapping[str, object], *, client: Client | None = No
     Raises AlreadyCommitted if the id has committed, but the cluster has lost that outcome's results.
     """
     refuse_inside_block("submit")
+    refuse_inside_django_atomic()
     try:
         return (client or default_client()).post("transactions", {**request, "id": id}, repeatable=True)
     except ResultLost:

@@ -8,6 +8,8 @@ from ._errors import Aborted, Error
 _CONFLICTS = {"40001", "40P01", 1020, 1213, 1614}
 # A duplicate key, or a wait for a lock that has timed out.
 _TAKEN_KEYS = {"23505", "55P03", 1062, 1205}
+# A write in a read-only transaction.
+_READ_ONLY = {"25006", 1792}
 _MYSQL_DRIVERS = ("pymysql", "MySQLdb", "asyncmy", "mysql", "mariadb")
 
 
@@ -18,6 +20,15 @@ def is_serialization_failure(error: BaseException, handled: BaseException | None
 
 def is_key_taken(error: BaseException) -> bool:
     return not _TAKEN_KEYS.isdisjoint(_codes(error, None))
+
+
+def is_read_only_violation(error: BaseException) -> bool:
+    return next(_codes(error, None), None) in _READ_ONLY
+
+
+def is_in_failed_transaction(error: BaseException) -> bool:
+    """After an error, PostgreSQL refuses everything but a rollback."""
+    return next(_codes(error, None), None) == "25P02"
 
 
 def _codes(error: BaseException | None, handled: BaseException | None) -> Iterator[object]:

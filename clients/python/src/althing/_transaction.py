@@ -31,9 +31,10 @@ from ._errors import (
     Unavailable,
 )
 from ._escapes import watch
+from ._guard import Guard, settle_all
 from ._heartbeat import heartbeat
 from ._lock import Lock
-from ._nesting import SEPARATE_ADVICE, Nested, block_of, to_join
+from ._nesting import SEPARATE_ADVICE, Nested, block_of, refuse_inside_django_atomic, to_join
 from ._savepoints import Operation, Savepoints
 from ._script import Parameters
 from ._sql_errors import is_key_taken, is_serialization_failure
@@ -120,6 +121,8 @@ class Transaction:
         # The part of a branch's name that message ids have too.
         self._attempt = ""
         self._branches: dict[tuple[str, Hashable], Enlisted] = {}
+        # The connections outside the transaction whose statements have not been checked yet, by their guards.
+        self._unchecked: dict[Guard, object] = {}
         self._opening = threading.Lock()
         self._open = ExitStack()
         self._process = os.getpid()
@@ -127,6 +130,9 @@ class Transaction:
         # Whether other services take part.
         self._is_shared = False
         self._has_ended = False
+        # Set once `_has_committed` can no longer change. Work that outlives the block waits for it.
+        self._decided = threading.Event()
+        self._has_committed = False
         # Why it must not commit, even if the application has caught this.
         self._failure: Error | None = None
 
@@ -367,6 +373,7 @@ class Transaction:
         self._raise_failure()
         for branch in self._in_order():
             branch.flush()
+        self._savepoints.check_rollbacks()
         self._raise_failure()
 
     def _raise_failure(self) -> None:
@@ -394,7 +401,7 @@ class Transaction:
             # Any other refusal may follow a try that went through.
             ending = self._ending(error) if isinstance(error, Refused) else None
             raise ending or OutcomeUnknown(f"transaction {self.id} may or may not have committed: {error}", self.id) from None
-        self.finished = answer["finished"]
+        self.finished, self._has_committed = answer["finished"], True
         self._client._recent_commits.add(self._settings, answer.get("next"))
 
     def _unused(self) -> list[str]:
@@ -515,7 +522,8 @@ def transaction(
     from a hook that runs after the commit.
 
     Inside another block, this one is part of that transaction. With `nested="separate"` it commits alone. `"require"` joins, and
-    fails if there is no transaction to join.
+    fails if there is no transaction to join. Only `"separate"` is allowed inside Django's own `atomic`, while a generator yields
+    inside another block, and in a task that has outlived a transaction which did not commit.
 
     At most one transaction with the same `id` commits, so the block may be run again after OutcomeUnknown. It waits for an attempt
     that still runs, and raises AlreadyCommitted if one has committed.
@@ -524,6 +532,8 @@ def transaction(
         with outer._joined(client, id):
             yield outer
         return
+    if nested != "separate":
+        refuse_inside_django_atomic()
     with running(Transaction(client or default_client(), timeout, own=None if id is None else OwnId(id))) as tx:
         yield tx
 
@@ -534,17 +544,25 @@ def running(tx: Transaction) -> Iterator[Transaction]:
         with tx._heartbeat():
             with block_of(tx, tx):
                 watch()
-                yield tx
-                tx._flush()
+                try:
+                    yield tx
+                    tx._flush()
+                finally:
+                    settle_all(tx)
+            tx._raise_failure()
             tx._send_held()
             tx._prepare()
         tx._open.close()
     except BaseException as error:
         if not tx._leave_to_parent():
+            tx._decided.set()
             tx._open.close()
             tx._abort_after(error)
         raise
-    tx._commit()
+    try:
+        tx._commit()
+    finally:
+        tx._decided.set()
     with tx._running_hooks():
         tx._run_branch_hooks()
         for hook in tx._savepoints.hooks:

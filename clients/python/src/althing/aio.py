@@ -16,9 +16,10 @@ from ._blocks import completed
 from ._client import Answer, Client, default_client
 from ._errors import Aborted, AlreadyCommitted
 from ._escapes import watch
+from ._guard import settle_all
 from ._join import Part
 from ._lock import Kind, Lock, LockRequest
-from ._nesting import Nested, block_of, open_block, refuse_inside_block, to_join
+from ._nesting import Nested, block_of, open_block, refuse_inside_block, to_join, undecided_block
 from ._script import Parameters
 from ._transaction import OwnId
 
@@ -115,6 +116,13 @@ class Transaction:
 
         await greenlet_spawn(step)
 
+    async def _settle_plain_connections(self) -> None:
+        if not any(guard.is_async for guard in list(self._tx._unchecked)):
+            return settle_all(self._tx)
+        from sqlalchemy.util import greenlet_spawn
+
+        await greenlet_spawn(settle_all, self._tx)
+
     async def _give_up(self, error: BaseException) -> None:
         self._tx._has_ended = True
         # A task that outlives the block may be opening a branch, which would then stay open.
@@ -128,6 +136,8 @@ async def transaction(
     *, timeout: float = 30.0, client: Client | None = None, nested: Nested = "join", id: str | None = None
 ) -> AsyncIterator[Transaction]:
     """As `althing.transaction`. A task that is cancelled inside the block aborts; during the commit, either outcome is possible."""
+    if nested != "separate":
+        await _await_outlived_commit()
     if outer := to_join(nested, Transaction):
         with outer._tx._joined(client, id):
             yield outer
@@ -145,6 +155,7 @@ async def transact(
     work: Callable[[Transaction], Awaitable[T]], *, timeout: float = 30.0, client: Client | None = None, id: str | None = None
 ) -> T:
     """As `althing.transact`."""
+    await _await_outlived_commit()
     if open_block():
         async with transaction(client=client, id=id) as tx:
             return await work(tx)
@@ -160,6 +171,7 @@ async def once(
     client: Client | None = None,
 ) -> Any:
     """As `althing.once`."""
+    await _await_outlived_commit()
     refuse_inside_block("once")
 
     async def keep(tx: Transaction) -> Any:
@@ -173,8 +185,15 @@ async def once(
 
 async def submit(id: str, request: Mapping[str, object], *, client: Client | None = None) -> Answer:
     """As `althing.submit`."""
+    await _await_outlived_commit()
     refuse_inside_block("submit")
     return await _in_thread(lambda: _retry.submit(id, request, client=client))
+
+
+async def _await_outlived_commit() -> None:
+    """A task that is started at the end of a block first runs during the commit. Whether it may go on depends on the outcome."""
+    while block := undecided_block():
+        await _in_thread(block.core._decided.wait)
 
 
 def _beginner(client: Client | None, timeout: float, own: OwnId | None) -> Callable[[], _transaction.Transaction]:
@@ -199,7 +218,10 @@ async def _running(tx: Transaction) -> AsyncIterator[Transaction]:
         with tx._tx._heartbeat():
             with block_of(tx, tx._tx):
                 watch()
-                yield tx
+                try:
+                    yield tx
+                finally:
+                    await tx._settle_plain_connections()
             if tx._opening.locked():
                 raise Aborted(f"a task is still opening a branch of transaction {tx.id}")
             await tx._with_branches(tx._tx._flush)
@@ -209,9 +231,13 @@ async def _running(tx: Transaction) -> AsyncIterator[Transaction]:
         await tx._with_branches(tx._tx._open.close)
     except BaseException as error:
         if not tx._tx._leave_to_parent():
+            tx._tx._decided.set()
             await asyncio.shield(tx._give_up(error))
         raise
-    await _in_thread(tx._tx._commit)
+    try:
+        await _in_thread(tx._tx._commit)
+    finally:
+        tx._tx._decided.set()
     with tx._tx._running_hooks():
         await tx._with_branches(tx._tx._run_branch_hooks)
         for hook in tx._tx._savepoints.hooks:

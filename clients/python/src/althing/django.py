@@ -17,15 +17,16 @@ from ._client import Client, default_client
 from ._django_calls import Call, call_of
 from ._django_testing import TestCaseTransaction, committed, test_blocks
 from ._errors import Aborted, Error
-from ._escapes import ENLISTED
+from ._guard import ENLISTED
 from ._idempotency import KEY_HEADER, ErrorResponse, Reply, own_id, reply_to
 from ._join import Part
-from ._nesting import Nested, refuse_inside_block, to_join
+from ._nesting import Nested, refuse_inside_block, refuse_inside_django_atomic, to_join
 from ._retry import repeat
 from ._savepoints import Savepoints
 from ._script import Parameters, begin_statements, prepare_statements, with_prepare
 from ._signatures import resolved_signature
 from ._transaction import Destination, OwnId, Transaction, running
+from ._writes import count_writes, rows_of
 
 __all__ = ["Published", "atomic", "current", "execute_last", "idempotent", "join", "published"]
 
@@ -216,6 +217,10 @@ def _atomic(
             stack.callback(_CURRENT.reset, _CURRENT.set(outer))
             yield outer
         return
+    if nested != "separate":
+        # For one of its own databases, no option would help, so that error comes first.
+        _idle_connections(aliases)
+        refuse_inside_django_atomic()
     with _begin(aliases, timeout, client, None if id is None else OwnId(id)) as tx:
         yield tx
 
@@ -273,7 +278,8 @@ class _LocalBranch:
     def __init__(self, connection: Any, resource: str, savepoints: Savepoints) -> None:
         self.vote: dict[str, str] = {}
         self._connection = connection
-        self._resource = resource
+        self.resource = resource
+        self.is_postgres: bool = connection.vendor == "postgresql"
         self._savepoints = savepoints
         self._is_kept = False
         self._has_had_last = False
@@ -283,6 +289,7 @@ class _LocalBranch:
         except db.Error:
             connection.close()
             raise
+        savepoints.add(self)
         self._block.enter_context(connection.execute_wrapper(self._execute))
         ENLISTED.add(connection)
         self._block.callback(ENLISTED.discard, connection)
@@ -294,7 +301,7 @@ class _LocalBranch:
 
     def flush(self) -> None:
         if self._connection.needs_rollback or self._connection.closed_in_transaction:
-            raise Aborted(f"the branch in {self._resource} was rolled back inside the block")
+            raise Aborted(f"the branch in {self.resource} was rolled back inside the block")
 
     def prepare(self) -> None:
         self._is_kept = True
@@ -311,6 +318,15 @@ class _LocalBranch:
     def may_be_disconnect(self, error: BaseException) -> bool:
         return isinstance(error, db.OperationalError | db.InterfaceError | db.InternalError)
 
+    def count_writes(self) -> int | None:
+        if self._connection.vendor not in ("postgresql", "mysql"):
+            # A TestCase may run on SQLite. Only the text of a statement shows a write then.
+            return 0
+        return count_writes(lambda query: rows_of(self._connection.connection, query), self.is_postgres)
+
+    def unflushed(self) -> list[object]:
+        return []
+
     def _enter_atomic(self) -> None:
         self._block.enter_context(local.atomic(self._connection.alias))
 
@@ -320,8 +336,9 @@ class _LocalBranch:
 
     def _execute(self, execute: Callable[..., object], statement: object, *arguments: object) -> object:
         if self._has_had_last:
-            self._savepoints.failure = Aborted(f"the branch in {self._resource} has had its last statement")
+            self._savepoints.failure = Aborted(f"the branch in {self.resource} has had its last statement")
             raise self._savepoints.failure
+        self._savepoints.announce(self, statement)
         result = execute(statement, *arguments)
         self._savepoints.observe(self, statement)
         return result
@@ -332,23 +349,24 @@ class _Branch(_LocalBranch):
 
     def __init__(self, connection: Any, script: dict[str, Any], savepoints: Savepoints) -> None:
         self._script = script
-        self._is_postgres = script["kind"] == "postgresql"
         self._hooks: list[object] | None = None
         resource, alias = script["resource"], connection.alias
-        if connection.vendor != ("postgresql" if self._is_postgres else "mysql"):
+        if connection.vendor != ("postgresql" if script["kind"] == "postgresql" else "mysql"):
             raise Error(f"resource {resource} is {script['kind']}, but the database {alias} is {connection.vendor}")
         if not connection.get_autocommit():
             raise Error(f"the database {alias} is in a transaction already, because its AUTOCOMMIT is off")
         super().__init__(connection, resource, savepoints)
         try:
-            self._run(begin_statements(script, joined=self._is_postgres))
+            self._run(begin_statements(script, joined=self.is_postgres))
         except BaseException:
             self.close()
             raise
+        # Start afresh: what the coordinator's statements have written belongs to no savepoint.
+        savepoints.add(self)
 
     def prepare(self) -> None:
         if self._hooks is None:
-            self.vote = {self._script["xid"]: self._run(prepare_statements(self._script, joined=self._is_postgres))}
+            self.vote = {self._script["xid"]: self._run(prepare_statements(self._script, joined=self.is_postgres))}
         self._hooks = self._connection.run_on_commit
 
     def close(self) -> None:
@@ -371,7 +389,7 @@ class _Branch(_LocalBranch):
 
     def _enter_atomic(self) -> None:
         """In MySQL, XA START suspends autocommit. Django is told that it is off, which saves two SETs and a ROLLBACK."""
-        if self._is_postgres:
+        if self.is_postgres:
             return super()._enter_atomic()
         self._block.callback(self._restore_autocommit)
         self._connection.autocommit = False
@@ -383,7 +401,7 @@ class _Branch(_LocalBranch):
         self._connection.run_on_commit = []
 
     def _run_last(self, statement: str, parameters: Parameters | None) -> None:
-        if not self._is_postgres:
+        if not self.is_postgres:
             super()._run_last(statement, parameters)
             return self.prepare()
         # PostgreSQL binds no parameters in a query of several statements, so the driver quotes them.

@@ -103,6 +103,32 @@ def test_a_savepoint_takes_its_messages_and_keys_with_it(name: str, alias: str, 
         current()
 
 
+@pytest.mark.parametrize("alias", ALIASES)
+def test_a_savepoint_cannot_part_a_row_of_another_database_from_its_key(name: str, alias: str) -> None:
+    rows = Mark.objects.using("maria" if alias == "default" else "default")
+
+    @atomic(*ALIASES)
+    def work(use: Any) -> None:
+        with suppress(KeyError), transaction.atomic(alias):
+            use(id=name)
+            current().put(name, "placed")
+            raise KeyError
+
+    work(lambda id: rows.filter(id=id).exists())
+    with pytest.raises(althing.Aborted, match="set a savepoint in both"):
+        work(rows.create)
+    assert marks(name) == [False, False]
+
+
+@pytest.mark.parametrize("alias", ALIASES)
+def test_a_database_that_joins_inside_a_savepoint_has_not_written_by_that(name: str, alias: str) -> None:
+    with atomic(alias, id=name) as tx, suppress(KeyError), transaction.atomic(alias):
+        with atomic(*ALIASES):
+            tx.put(name, "placed")
+        raise KeyError
+    assert althing.outcome(name) == althing.Outcome.COMMITTED
+
+
 @pytest.mark.parametrize("has_later_statement", [False, True])
 def test_the_last_statement_prepares_its_database(name: str, has_later_statement: bool) -> None:
     hooks: list[str] = []
@@ -121,6 +147,20 @@ def test_a_rollback_by_a_statement_aborts_everything(name: str) -> None:
         mark(name)
         db.connection.cursor().execute("ROLLBACK")
     assert marks(name) == [False, False]
+
+
+def test_inside_a_test_case_a_guard_looks_at_its_lock(name: str) -> None:
+    class Payouts(TestCase):
+        databases = frozenset(ALIASES)
+
+        def test(self) -> None:
+            with althing.lock(name) as lock, atomic() as tx:
+                tx.guard(lock)
+            with pytest.raises(althing.GuardFailed), atomic() as tx:
+                tx.guard(lock)
+
+    result = unittest.TextTestRunner().run(Payouts("test"))
+    assert (result.errors, result.failures) == ([], [])
 
 
 def test_inside_a_test_case_it_needs_no_cluster_and_leaves_nothing(name: str) -> None:

@@ -138,6 +138,61 @@ def test_the_savepoints_of_two_databases_may_overlap(subscriber: Subscriber) -> 
     assert [body for _, body in subscriber.received()] == ["4", "5"]
 
 
+@pytest.mark.parametrize("write", ["INSERT INTO sale VALUES (1)", "/*! */ INSERT INTO sale VALUES (1)", "unflushed"])
+def test_a_rollback_that_would_part_a_row_of_another_database_from_its_message_aborts(db: Database, write: str) -> None:
+    other = MARIA if db is PG else PG
+    with pytest.raises(althing.Aborted, match="set a savepoint in both"), althing.transaction() as tx:
+        session = tx.session(db.name, db.engine)
+        with suppress(KeyError), session.begin_nested():
+            if write == "unflushed":
+                tx.session(other.name, other.engine).add(Sale(id=1))
+            else:
+                tx.connection(other.name, other.engine).exec_driver_sql(write)
+            tx.put("parted", "from its row")
+            raise KeyError
+    assert sales() == []
+
+
+def test_a_rollback_may_span_reads_of_another_database_and_its_savepoint(db: Database, subscriber: Subscriber) -> None:
+    with althing.transaction() as tx:
+        first, second = (tx.session(it.name, it.engine) for it in (db, MARIA if db is PG else PG))
+        sell(tx, 1)
+        with suppress(KeyError), first.begin_nested():
+            second.execute(text("SELECT * FROM sale FOR UPDATE"))
+            tx.publish(subscriber.topic, "read")
+            raise KeyError
+        with suppress(KeyError), first.begin_nested(), second.begin_nested():
+            for session in (first, second):
+                session.execute(text("INSERT INTO sale VALUES (2)"))
+                session.add(Sale(id=3))
+            tx.publish(subscriber.topic, "both")
+            raise KeyError
+        sell(tx, 4)
+    assert (sales(), subscriber.received()) == ([1, 4], [])
+
+
+@pytest.mark.parametrize(
+    ("db", "before", "after", "is_undone"),
+    [
+        (PG, "/* /* */ */ SAVEPOINT a", "/* /* */ */ ROLLBACK TO a", True),
+        (PG, "SAVEPOINT a; SELECT 1", "SELECT 1 # 2; ROLLBACK TO a", True),
+        (PG, 'SAVEPOINT"a;""b"', "-- c\r;ROLLBACK TO\"a;\"\"b\"", True),
+        (PG, "SAVEPOINT savepoint", "SELECT '\\'; ROLLBACK TO savepoint", True),
+        (MARIA, "/*! SAVEPOINT a */", "/* /* */ /*!50000 ROLLBACK TO `A` */", True),
+        (PG, "SAVEPOINT a", "SELECT '; ROLLBACK TO a', $x$; ROLLBACK TO a$x$, E'\\'; ROLLBACK TO a' -- ; ROLLBACK TO a", False),
+        (MARIA, "SAVEPOINT a", "SELECT '\\'; ROLLBACK TO a' # ; ROLLBACK TO a", False),
+    ],
+)
+def test_a_savepoint_is_followed_however_it_is_spelled(db: Database, before: str, after: str, is_undone: bool, subscriber: Subscriber) -> None:
+    with althing.transaction() as tx:
+        connection = tx.connection(db.name, db.engine)
+        connection.exec_driver_sql(before)
+        connection.exec_driver_sql("INSERT INTO sale VALUES (1)")
+        tx.publish(subscriber.topic, "sold")
+        connection.exec_driver_sql(after)
+    assert [len(db.query("SELECT id FROM sale")), len(subscriber.received())] == [0 if is_undone else 1] * 2
+
+
 def test_a_rollback_to_a_savepoint_that_was_not_seen_aborts(db: Database) -> None:
     with pytest.raises(althing.Aborted, match="cannot undo"), althing.transaction() as tx:
         connection = tx.connection(db.name, db.engine)
@@ -333,25 +388,16 @@ def test_work_is_repeated_after_an_abort_but_not_after_its_commit() -> None:
     assert sales() == [2]
 
 
-class BeforeGuards(althing.Client):
-    """Makes the cluster refuse the operation as 0.5.0 does."""
-
-    def post(self, path: str, body: Any, **options: Any) -> Any:
-        has_guard = any("guard" in operation for operation in body.get("operations", []))
-        return super().post(path, {"operations": [{"unknown": ""}]} if has_guard else body, **options)
-
-
-@pytest.mark.parametrize("client", [althing.Client(), BeforeGuards()])
-def test_a_guard_stops_the_commit_of_a_holder_that_lost_its_lock(client: althing.Client) -> None:
+def test_a_guard_stops_the_commit_of_a_holder_that_lost_its_lock() -> None:
     with pytest.raises(althing.LockLost) as lost, althing.lock("guarded") as lock:
-        with althing.transaction(client=client) as tx:
+        with althing.transaction() as tx:
             tx.guard(lock)
             sell(tx, 1)
-        with pytest.raises(althing.Aborted), althing.transaction(client=client) as tx:
+        with pytest.raises(althing.Aborted), althing.transaction() as tx:
             tx.guard(lock)
             sell(tx, 2)
             api("locks/break", {"name": "guarded"})
-        with pytest.raises(althing.GuardFailed), althing.transaction(client=client) as tx:
+        with pytest.raises(althing.GuardFailed), althing.transaction() as tx:
             sell(tx, 3)
             with suppress(althing.LockLost):
                 tx.guard(lock)
