@@ -43,6 +43,33 @@ fn any_cycle_of_round_robin_gives_each_backend_exactly_its_share() {
 }
 
 #[test]
+fn weighted_backends_keep_their_turns_while_another_comes_and_goes() {
+    for (weight, picks_between) in [(1, 1), (1, 2), (1_000, 1), (1_000, 7)] {
+        let mut pool = pool(Policy::Weighted, &[1; 3]);
+        let mut shares = [0; 3];
+        for _ in 0..300 {
+            pool.upsert(START, member(3, weight), 3);
+            let beside = counts(&mut pool, START, picks_between);
+            pool.remove(&member(3, weight).name);
+            let without = counts(&mut pool, START, picks_between);
+            for (index, share) in shares.iter_mut().enumerate() {
+                *share += beside[index] + without[index];
+            }
+        }
+        assert!(shares.iter().max().unwrap() - shares.iter().min().unwrap() <= 3, "{weight}: {shares:?}");
+    }
+}
+
+#[test]
+fn no_weighted_backend_gets_a_burst_after_a_heavy_one_has_left() {
+    let mut pool = pool(Policy::Weighted, &[1, 1, 1_000]);
+    while route(&mut pool, START, 0) == 2 {}
+    pool.remove(&member(2, 1_000).name);
+    let [first, second, ..] = counts(&mut pool, START, 20);
+    assert!(first.abs_diff(second) <= 2, "{first} and {second}");
+}
+
+#[test]
 fn least_connections_picks_a_minimum_and_its_counters_survive_changes() {
     let (weights, mut rng) = ([1, 2, 3, 5], Rng::new(1));
     let (mut pool, mut open) = (pool(Policy::LeastConnections, &weights), Vec::<(Ticket, usize)>::new());

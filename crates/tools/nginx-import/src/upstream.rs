@@ -10,12 +10,15 @@ use crate::{Severity, units};
 
 const RETRIES_MAX: usize = 10;
 
+/// nginx's default `fail_timeout`.
+const FAIL_MILLIS: u64 = 10_000;
+
 /// A `server` line of an `upstream`.
 struct Member {
     address: String,
     weight: String,
     max_fails: u32,
-    fail_millis: Option<u64>,
+    fail_millis: u64,
 }
 
 impl<'a> Draft<'a> {
@@ -137,10 +140,10 @@ impl<'a> Draft<'a> {
 
     fn add_ejection(&mut self, member: &Member, line: &'a Directive) {
         match (member.max_fails, member.fail_millis) {
-            (0, _) | (_, Some(0)) => self.add("eject_after", 0, line),
+            (0, _) | (_, 0) => self.add("eject_after", 0, line),
             (max_fails, millis) => {
                 self.add("eject_after", max_fails, line);
-                millis.into_iter().for_each(|millis| self.add("eject_for", units::duration(millis), line));
+                self.add("eject_for", units::duration(millis), line);
             }
         }
     }
@@ -154,15 +157,19 @@ pub(crate) fn split_port(address: &str) -> (&str, Option<&str>) {
 }
 
 fn member(line: &Directive) -> Result<Member, String> {
-    let mut member =
-        Member { address: line.arg(0).to_owned(), weight: "1".to_owned(), max_fails: 1, fail_millis: None };
+    let mut member = Member {
+        address: line.arg(0).to_owned(),
+        weight: "1".to_owned(),
+        max_fails: 1,
+        fail_millis: FAIL_MILLIS,
+    };
     for arg in &line.args[1..] {
         match arg.split_once('=').unwrap_or((arg, "")) {
             ("weight", weight) => member.weight = weight.to_owned(),
             ("max_fails", count) => {
                 member.max_fails = count.parse().map_err(|_| format!("{arg} is not a number"))?
             }
-            ("fail_timeout", time) => member.fail_millis = Some(units::millis(time)?),
+            ("fail_timeout", time) => member.fail_millis = units::millis(time)?,
             ("resolve", _) | ("max_conns", "0") => {}
             _ => return Err(format!("{arg} is not supported")),
         }

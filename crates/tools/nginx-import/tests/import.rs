@@ -360,6 +360,16 @@ fn a_single_site_is_refused_for_the_cache_or_limit_that_it_inherits() {
 }
 
 #[test]
+fn a_failed_backend_is_left_out_for_as_long_as_in_nginx() {
+    for (option, expected) in [("", "10s"), ("fail_timeout=3s", "3s")] {
+        let import = import_http(&format!(
+            "upstream app {{ server a:1 {option}; server b:1 {option}; }} server {{ location / {{ proxy_pass http://app; }} }}"
+        ));
+        assert_eq!(specs(&import)[0]["eject_for"], expected);
+    }
+}
+
+#[test]
 fn a_map_of_the_status_becomes_headers_for_some_statuses() {
     let import = import_http(
         "map $status $a { 204 ''; ~^4 b; 404 c; default d; } \

@@ -30,8 +30,8 @@ pub(super) struct Tier {
     /// How many members have each weight.
     weights: BTreeMap<u32, usize>,
     cursor: usize,
-    /// Whether smooth weighted round robin has to begin a new cycle.
-    cycle_is_stale: bool,
+    /// Whether the available weight has changed since smooth weighted round robin last chose.
+    has_new_weight: bool,
     /// Built when first needed.
     ring: Option<Ring>,
     maglev: Option<Maglev>,
@@ -140,7 +140,7 @@ impl Tier {
             }
             _ => return,
         }
-        self.cycle_is_stale = true;
+        self.has_new_weight = true;
     }
 
     /// Returns the slot of an available backend that is not excluded.
@@ -202,8 +202,13 @@ impl Tier {
 
     /// Every backend gains its weight; the one with the most is chosen and pays the sum of the weights.
     fn smooth_weighted(&mut self, backends: &mut [Backend], choice: &Choice<'_>) -> Option<usize> {
-        if std::mem::take(&mut self.cycle_is_stale) {
-            self.available.iter().for_each(|slot| backends[*slot].current_weight = 0);
+        // The backends keep their credit, or each probe of a dead one would restart the cycle. It is cut to one cycle, because credit
+        // that was earned beside a heavy backend would last for many without it.
+        if std::mem::take(&mut self.has_new_weight) {
+            let cycle = self.available_weight as i64;
+            for slot in &self.available {
+                backends[*slot].current_weight = backends[*slot].current_weight.clamp(-cycle, cycle);
+            }
         }
         let (mut total, mut best) = (0, None);
         for slot in &self.available {
