@@ -93,12 +93,15 @@ pub(super) async fn key_of_path(call: &Call<'_>, path: String) -> Result<String,
         return Ok(path);
     };
     let literal: String = path.split_inclusive('/').take(position + 1).collect();
+    if call.state().await?.entries_with_prefix(&literal).next().is_some() {
+        return Ok(path);
+    }
     // A recursive deletion must never reach further than it says: `app/$UNSET/` is not `app/`.
     let deletes_tree = call.method() == http::Method::DELETE && call.has("recurse");
-    if call.state().await?.entries_with_prefix(&literal).next().is_some()
-        || (deletes_tree && !path.split_inclusive('/').next_back().is_some_and(|last| is_plain(&last)))
-    {
-        return Ok(path);
+    if deletes_tree && !path.split_inclusive('/').next_back().is_some_and(|last| is_plain(&last)) {
+        return Err(ApiError::invalid(format_args!(
+            "nothing was deleted: the prefix {path:?} ends in an empty segment, `.` or `..`; name the folder itself"
+        )));
     }
     let mut segments = Vec::new();
     for segment in path.split_inclusive('/') {

@@ -190,6 +190,6 @@ async fn a_path_is_cleaned_unless_its_folder_exists_as_written() {
     for path in ["/v1/kv//new/./x/../a", "/v1/kv/old//b"] {
         api.put(path, json!(1)).await;
     }
-    api.send("DELETE", "/v1/kv/new//?recurse", "").await;
+    assert_eq!(api.send("DELETE", "/v1/kv/new//?recurse", "").await.status, 400);
     assert_eq!(api.get("/v1/kv/?keys").await.body, json!(["new/a", "old//a", "old//b"]));
 }
