@@ -59,7 +59,7 @@ enum State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Waiting {
     /// No leader is known.
-    #[error("waiting for a leader, which takes a quorum of the members")]
+    #[error("waiting for a leader, which takes a quorum of the members, or all of them in a new cluster")]
     Leader,
     /// A leader is known, but no quorum has confirmed it to this member.
     #[error("waiting for a quorum of the members to answer")]
