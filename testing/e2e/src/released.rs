@@ -6,6 +6,7 @@
 //! The services' data, backups and archives are in `testing/e2e/clients/released/`, with the databases' marker tables.
 
 mod markers;
+mod newer_system;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,6 +18,8 @@ use cluster::tools::{self, Althing};
 use consensus_dispatch::ProtocolName;
 use rustix::process::Signal;
 use serde_json::Value;
+
+use self::newer_system::NewerBackups;
 
 /// Peer URLs are stored in the data, so ports are fixed. They lie below the range of ephemeral ports.
 const FIRST_PORT: u16 = 4610;
@@ -86,12 +89,13 @@ fn check_services(althing: &Althing) -> anyhow::Result<()> {
 }
 
 fn check_etcd(althing: &Althing) -> anyhow::Result<()> {
+    let newer = NewerBackups::take(althing)?;
     let mut opened = 0;
     for release in fs::read_dir(tools::scripts_dir().join("released"))? {
         let folder = release?.path();
         for shape in shapes() {
             let archive = shape.archive(&folder);
-            check(&shape, althing, &archive).with_context(|| archive.display().to_string())?;
+            check(&shape, althing, &archive, &newer).with_context(|| archive.display().to_string())?;
             println!("ok: {} opens whole and takes a write", archive.display());
             opened += 1;
         }
@@ -127,7 +131,7 @@ impl Shape {
     }
 }
 
-fn check(shape: &Shape, althing: &Althing, archive: &Path) -> anyhow::Result<()> {
+fn check(shape: &Shape, althing: &Althing, archive: &Path, newer: &NewerBackups) -> anyhow::Result<()> {
     let cluster = shape.lay_out(althing)?;
     tools::run(
         Command::new("tar").args(["--no-same-owner", "-xf"]).arg(archive).arg("-C").arg(cluster.dir()),
@@ -144,8 +148,10 @@ fn check(shape: &Shape, althing: &Althing, archive: &Path) -> anyhow::Result<()>
     let endpoints = cluster.endpoints();
     check_rights(&endpoints)?;
     if shape.stop == Signal::TERM {
+        newer.check_refused(&cluster)?;
         cluster::wait::eventually(|| cluster.admin().run(&format!("--user {ROOT} upgrade finalize")))?;
         check_rights(&endpoints)?;
+        newer.check_restored(&cluster)?;
     }
     Ok(())
 }

@@ -34,8 +34,6 @@ pub enum Feature {
     ScopedPermissions,
     /// An import into a Redis keyspace takes values that are longer than the longest string.
     LargeImports,
-    /// The coordinator's rows may hold one-phase and enlisted branches, log positions, MySQL, pool settings and providers' URLs.
-    ExtendedTransactions,
     /// A ZooKeeper keyspace has SASL identities, a super user, quotas and the other behaviour of ZooKeeper 3.9.
     CurrentZooKeeper,
     /// The catalog holds the settings and the state of automatic repair and balancing.
@@ -168,7 +166,6 @@ impl Feature {
             | Feature::Credentials
             | Feature::ScopedPermissions
             | Feature::LargeImports
-            | Feature::ExtendedTransactions
             | Feature::CurrentZooKeeper
             | Feature::StrictDecoding
             | Feature::LongScripts

@@ -250,6 +250,7 @@ mod tests {
                     Vitals { hears: hears.iter().copied().map(NodeId).collect(), ..Vitals::default() },
                     *now,
                 );
+                census.record_probe(NodeId(2), *now);
             }
             census.update(&MEMBERS, &[], second_hears.map(|_| NodeId(2)).as_slice(), *now);
         }

@@ -108,7 +108,7 @@ fn a_backup_without_authentication_is_restored_into_a_cluster_that_has_it() {
     assert_eq!(by_command.client(&["--user=root:unused", "get", "a"]).trim(), "1");
 }
 
-/// Starts three members, of which one restarts before the others start. So the cluster does not raise its version by itself.
+/// Starts three members, of which one restarts before the others start.
 fn start_with_a_restart(layout: &Cluster) -> [impl Sized; 3] {
     let start = |index| spawn(&Vec::from_iter(layout.flags(index).iter().map(String::as_str)));
     start(2).wait_for_line("the cluster is new").unwrap();
@@ -120,7 +120,7 @@ fn start_with_a_restart(layout: &Cluster) -> [impl Sized; 3] {
 }
 
 #[test]
-fn a_restore_drops_no_token_in_a_cluster_that_has_not_raised_its_version() {
+fn a_restore_drops_no_token_in_a_cluster_whose_first_member_has_restarted() {
     let files = Files::new();
     let source = files.start("source", &[&files.setting()]);
     let destination = files.path("backups");
@@ -138,41 +138,8 @@ fn a_restore_drops_no_token_in_a_cluster_that_has_not_raised_its_version() {
 
     let layout = plan(3).with_flags(&QUICK);
     let (_members, at) = (start_with_a_restart(&layout), endpoints(&layout));
-    assert!(failure_of(&[&at, "snapshot", "restore", &backup]).contains("althing upgrade finalize"));
-    stdout_of(&[&at, ROOT, "upgrade", "finalize"]);
-    stdout_of(&[&at, ROOT, "snapshot", "restore", &backup]);
+    stdout_of(&[&at, "snapshot", "restore", &backup]);
     assert!(has_token(&at));
-}
-
-#[test]
-fn system_is_not_restored_into_a_cluster_of_an_older_version() {
-    let files = Files::new();
-    let (archive, live, stopped) = (files.path("archive"), files.path("live"), files.path("stopped"));
-    fs::create_dir(&archive).unwrap();
-    let flags = [&format!("--backup-to={archive}"), "--backup-continuous", "--archive-interval=1s"];
-    let source = files.start("source", &flags);
-    source.client(&["keyspace", "create", "system"]);
-    source.client(&["tx", "run", "--id", "once", "--put", "a=1"]);
-    source.client(&["snapshot", "save", "--all", &live]);
-    let copy = ["snapshot", "restore", &archive, "--keyspace=system", "--as=copy"];
-    wait_for("system in the archive", || run(&source.with_endpoint(&copy)).status.success().then_some(()));
-    drop(source);
-    stdout_of(&["snapshot", "save", "--all", &stopped, "--data-dir", &files.path("source")]);
-
-    let layout = plan(3).with_flags(&QUICK);
-    let (_members, at) = (start_with_a_restart(&layout), format!("--endpoints={}", layout.endpoints()));
-    std::thread::scope(|scope| {
-        for what in [vec![&*live], vec![&stopped], vec![&archive], vec![&live, "--keyspace=system"]] {
-            let command = [vec![&*at, "snapshot", "restore"], what].concat();
-            scope.spawn(move || {
-                let refusal = failure_of(&command);
-                assert!(refusal.contains("system needs cluster version"), "{command:?}: {refusal}");
-            });
-        }
-    });
-    stdout_of(&[&at, "upgrade", "finalize"]);
-    stdout_of(&[&at, "snapshot", "restore", &live]);
-    assert!(stdout_of(&[&at, "tx", "show", "once"]).contains("committed"));
 }
 
 #[test]

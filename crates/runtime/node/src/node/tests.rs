@@ -85,7 +85,7 @@ fn the_greeting_of_another_protocol_is_refused() {
             cluster: config.cluster.id,
             from: config.cluster.member("n1").unwrap().id,
             to: node.handle().id(),
-            incarnation: 1,
+            incarnation: transport::process_id(1),
             signature: UNSIGNED,
         };
         let mut stream = TcpStream::connect(config.listen_peers[0].trim_start_matches("http://")).unwrap();
@@ -96,7 +96,7 @@ fn the_greeting_of_another_protocol_is_refused() {
         Verdict::decode(&verdict).unwrap()
     };
     assert_eq!(verdict(OTHER), Verdict::OtherProtocol(RAFT));
-    assert_eq!(verdict(RAFT), Verdict::Welcome);
+    assert!(matches!(verdict(RAFT), Verdict::Introduce(_)));
 }
 
 #[sim_test::test]

@@ -1,26 +1,17 @@
-//! How the catalog is stored before and after the upgrade.
+//! How the catalog is stored.
 
 use futures_util::future::try_join_all;
-use keyspaces::{CatalogError, ETCD, Keyspaces, Survivor};
+use keyspaces::{ETCD, Keyspaces, Survivor};
 
 use crate::harness::{Members, until};
 
 #[sim_test::test(multi_thread)]
-async fn finalizing_converts_the_catalog_and_lifts_the_limit_on_groups() {
+async fn a_cluster_that_is_not_finalized_keeps_its_catalog_in_rows() {
     let mut members = Members::existing(1).await;
     let keyspaces = members.at(0);
     keyspaces.create(&keyspaces.default_spec("events", ETCD)).await.unwrap();
-    let before = keyspaces.current_catalog().await.unwrap();
-    assert_eq!((before.groups_max(), row_count(&keyspaces)), (16, 0));
-    assert!(matches!(
-        before.add_shards("events", 15, &[]),
-        Err(CatalogError::TooManyGroups { limit: 16, .. })
-    ));
-
-    until(async || keyspaces.finalize().await.is_ok()).await;
-    until(async || keyspaces.catalog().has_rows()).await;
-    assert_eq!(keyspaces.catalog().keyspaces(), before.keyspaces());
-    assert_eq!((keyspaces.catalog().groups_max(), row_count(&keyspaces)), (1000, 2));
+    let catalog = keyspaces.current_catalog().await.unwrap();
+    assert_eq!((catalog.groups_max(), row_count(&keyspaces)), (1000, 2));
 
     let specs: Vec<_> = (0..16).map(|number| keyspaces.default_spec(&format!("k{number}"), ETCD)).collect();
     try_join_all(specs.iter().map(|spec| keyspaces.create(spec))).await.unwrap();

@@ -74,6 +74,8 @@ impl TestCluster {
         config.storage = Storage::Directory(self.data_dir(index));
         config.cluster = cluster;
         config.joins = true;
+        // It is another process.
+        config.port = Default::default();
         config.listen_peers = vec![url.clone()];
         config.client_urls = vec![format!("http://127.0.0.1:{}", 40_000 + index)];
         self.configs.push(config);
