@@ -29,6 +29,8 @@ from starter import Member
 SERVERS = {"pg": "postgres", "maria": "mariadb"}
 # Time for a cluster to act on a wrong clock, or on a database that it cannot see.
 HARM_SECONDS = 10
+# A new leader keeps every record for 30 s, whatever its clock says.
+EXPIRY_SECONDS = 30 + HARM_SECONDS
 MARKER_TABLES = {"pg": "althing.branches", "maria": "althing_branches"}
 
 
@@ -173,9 +175,11 @@ class Drill:
         with self.step("retries after six days"):
             keys = rows("once-")
             restart_at("+6d")
-            time.sleep(HARM_SECONDS)
+            time.sleep(EXPIRY_SECONDS)
+            earlier = len(self.book.lines("committed"))
             self.report("a key is gone after six days", {str(it) for it in keys - rows("once-")})
         # Otherwise the step would also pass on a cluster that ignores the clocks, or never removes a row.
+        assert any(it.transaction == "-" for it in self.book.lines("committed")[earlier:]), "no result has expired"
         early = keys | rows("pack-")
         restart_at("+14d")
         until("the keys and markers expire", lambda: not early & (rows("once-") | rows("pack-")))
