@@ -7,58 +7,122 @@ import (
 	"sync"
 )
 
-// gap is white space or a comment.
-const gap = `(?:\s|/\*(?:[^*]|\*+[^*/])*\*+/|(?:--|#)[^\n]*\n)`
-
-// Its groups are SAVEPOINT, ROLLBACK, a quoted name and a plain one.
-var savepointStatement = regexp.MustCompile(strings.ReplaceAll(
-	`(?i)^ *(?:(SAVEPOINT)|(?:(ROLLBACK)(?: +WORK| +TRANSACTION)? +TO|RELEASE)(?: +SAVEPOINT)?) +`+"(?:[\"`]([^\"`]+)|([\\pL\\w$]+))", " ", gap))
+// Its groups are SAVEPOINT, ROLLBACK and the name.
+var savepointPattern = regexp.MustCompile(
+	`(?is)^(?:(SAVEPOINT)|(?:(ROLLBACK)(?:\s+WORK|\s+TRANSACTION)?\s+TO|RELEASE)(?:\s+SAVEPOINT)?)` + "([\\s\"`].+)")
 
 // savepoints follows the savepoints of a transaction's branches, and holds the operations that were made inside one. A rollback in any
-// branch drops those that came after its savepoint.
+// branch drops those that came after its savepoint. It undoes only that branch's rows, so writes.go watches the other branches.
 type savepoints struct {
 	// Branches may be used side by side.
 	mutex sync.Mutex
-	open  []savepoint
-	held  []operation
+	// Oldest first.
+	open []savepoint
+	held []operation
 	// Whether there has been a Put, Delete or Publish.
 	hasWrites bool
 	// Set if it is not known what a rollback should have undone.
 	failure error
+
+	// Counts the savepoints that have been set, which orders them and the writes across the branches.
+	tick   int
+	writes []*sqlWrite
+	// The branches that have handed out a sql.Stmt, which runs without this package seeing it.
+	withStmts []*Branch
 }
 
 type savepoint struct {
 	branch *Branch
-	name   string
+	// Empty once the branch may have another savepoint of this name.
+	name string
 	// How many operations were held when it was set.
 	held int
+	tick int
 }
 
-// observe is called after each statement that has succeeded.
-func (s *savepoints) observe(branch *Branch, statement string) {
-	match := savepointStatement.FindStringSubmatch(statement)
-	if match == nil {
-		return
+// savepointStatement is a SAVEPOINT, a ROLLBACK TO, or else a RELEASE.
+type savepointStatement struct {
+	sets, undoes bool
+	name         string
+}
+
+// sqlText is what matters to savepoints in a text of one or more statements.
+type sqlText struct {
+	savepoints []savepointStatement
+	// Whether it has any other statement, and whether one of them is certainly a write.
+	mayWrite, doesWrite bool
+}
+
+func parseSQL(query string, isPostgres bool) (text sqlText) {
+	for _, statement := range splitStatements(query, isPostgres) {
+		match := savepointPattern.FindStringSubmatch(statement)
+		if match == nil {
+			text.mayWrite = true
+			text.doesWrite = text.doesWrite || certainWrite.MatchString(statement)
+			continue
+		}
+		spelled := strings.TrimSpace(match[3])
+		name := strings.Trim(spelled, "\"`")
+		// Only PostgreSQL keeps the case of a quoted name.
+		if !isPostgres || name == spelled {
+			name = strings.ToLower(name)
+		}
+		text.savepoints = append(text.savepoints, savepointStatement{match[1] != "", match[2] != "", name})
 	}
+	return text
+}
+
+// observe is called after a text whose statements have all succeeded.
+func (s *savepoints) observe(branch *Branch, text sqlText) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
-	sets, undoes, name := match[1] != "", match[2] != "", strings.ToLower(match[3]+match[4])
-	if sets {
-		s.open = append(s.open, savepoint{branch, name, len(s.held)})
+	for _, statement := range text.savepoints {
+		s.apply(branch, statement)
+	}
+}
+
+// loseTrack is called for a text of which it is not known how many statements have run.
+func (s *savepoints) loseTrack(branch *Branch, text sqlText) {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	for _, statement := range text.savepoints {
+		if statement.undoes {
+			s.missRollback(statement.name)
+		}
+		for index := range s.open {
+			if s.open[index].branch == branch {
+				s.open[index].name = ""
+			}
+		}
+	}
+}
+
+func (s *savepoints) missRollback(name string) {
+	if s.hasWrites {
+		s.failure = fmt.Errorf("cannot undo keys and messages: the rollback to the savepoint %s was not followed; "+
+			"send each statement of a savepoint through ExecContext, in a text that succeeds", name)
+	}
+}
+
+func (s *savepoints) apply(branch *Branch, statement savepointStatement) {
+	if statement.sets {
+		s.tick++
+		s.open = append(s.open, savepoint{branch, statement.name, len(s.held), s.tick})
 		return
 	}
 	place := len(s.open) - 1
-	for place >= 0 && (s.open[place].branch != branch || s.open[place].name != name) {
+	for place >= 0 && (s.open[place].branch != branch || s.open[place].name != statement.name) {
 		place--
 	}
 	if place < 0 {
-		if undoes && s.hasWrites {
-			s.failure = fmt.Errorf("cannot undo keys and messages: the savepoint %s was not set through ExecContext", name)
+		if statement.undoes {
+			s.missRollback(statement.name)
 		}
 		return
 	}
 	later := s.open[place:]
-	if undoes {
+	if statement.undoes {
+		s.undoWrites(later[0])
 		s.held, later, place = s.held[:later[0].held], later[1:], place+1
 	}
 	s.open = s.open[:place]
@@ -89,6 +153,12 @@ func (s *savepoints) hold(op operation) (messages int, isHeld bool) {
 	return messages, true
 }
 
+func (s *savepoints) isAnyOpen() bool {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	return len(s.open) > 0
+}
+
 // share notes that another service may write, and reports whether no savepoint is open.
 func (s *savepoints) share() bool {
 	s.mutex.Lock()
@@ -113,6 +183,12 @@ func (s *savepoints) lastWrite(key string) (value *string, isFound bool) {
 func (s *savepoints) err() error {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
+	for _, write := range s.writes {
+		if write.partedBy != nil {
+			return fmt.Errorf("a rollback to a savepoint in %s has dropped keys or messages, but not what %s may have written "+
+				"since that savepoint; set a savepoint in both", write.partedBy.script.Resource, write.branch.script.Resource)
+		}
+	}
 	return s.failure
 }
 

@@ -333,6 +333,9 @@ func (tx *Tx) prepare(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return &AbortedError{ID: tx.id, Kind: "timeout", Cause: err}
 	}
+	for _, branch := range tx.branches {
+		branch.endStatements(ctx)
+	}
 	if err := tx.savepoints.err(); err != nil {
 		return &AbortedError{ID: tx.id, Kind: "rejected", Cause: err}
 	}
