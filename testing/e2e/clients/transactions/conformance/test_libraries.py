@@ -475,6 +475,17 @@ def test_a_raw_savepoint_never_leaves_a_message_without_its_row(s: Scenario, db:
     s.assert_orders(*{"ok": [3], "aborted": []}[result])
 
 
+@pytest.mark.parametrize("is_raw", [False, True])
+def test_a_savepoint_never_leaves_a_row_of_another_database_without_its_message(s: Scenario, db: Database, is_raw: bool) -> None:
+    """Rust's own savepoint undoes the row too. Every other savepoint aborts the transaction."""
+    other = MARIA if db is PG else PG
+    undone = [catch(savepoint(db.name, *s.order(1, (other,)), FAIL))]
+    if is_raw:
+        undone = [step("sql", db.name, "SAVEPOINT raw"), *s.order(1, (other,)), step("sql", db.name, "ROLLBACK TO SAVEPOINT raw")]
+    result = s.driver().run(transaction(*undone, *s.order(2, (other,))))
+    s.assert_orders(*{"ok": [2], "aborted": []}[result])
+
+
 def test_an_ignored_error_of_postgresql_aborts_everything(s: Scenario) -> None:
     assert s.driver().run(transaction(*s.order(1), catch(s.insert(PG, 1)))) in ("aborted", "failed")
     s.assert_orders()
