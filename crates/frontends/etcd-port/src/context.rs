@@ -213,8 +213,11 @@ impl ServerContext {
         }
         self.quota.admit(&command).await?;
         if etcd_machine::takes_space(&command) {
-            let room =
-                if self.other.is_none() { budget::disk::admit_essential() } else { budget::disk::admit(0) };
+            let room = if self.other.is_none() {
+                budget::disk::admit_essential()
+            } else {
+                budget::disk::admit_write()
+            };
             room.map_err(errors::of_shortage)?;
             let keyspace = self.other.as_ref().map_or(keyspaces::DEFAULT, |other| &other.group.keyspace);
             budget::disk::admit_elsewhere(keyspace).map_err(errors::of_shortage)?;

@@ -1,6 +1,6 @@
 //! Tells the other members while this one is short of disk, so that they stop adding to the keyspaces that it holds.
 //!
-//! That gives deletes and moves the time to make room. If the shortage lasts, the member is *spared*: it lets the others go on, as long as
+//! That gives deletes and moves the time to make room. If the shortage lasts, the member is *spared*: all members accept writes again, as long as
 //! each of its groups has a quorum of members that are in sync and have room. If its disk then fills, it counts as down.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,7 +68,7 @@ pub(crate) fn start(context: &Context) {
     }
 }
 
-async fn report(Context { host, keyspaces, config, health, .. }: Context, others: ShortMembers) {
+async fn report(Context { host, keyspaces, config, .. }: Context, others: ShortMembers) {
     let (mut told, mut told_at) = (Vec::new(), Instant::now());
     let mut had_room_at = Instant::now();
     let mut short_since: Option<Instant> = None;
@@ -89,10 +89,8 @@ async fn report(Context { host, keyspaces, config, health, .. }: Context, others
             && keyspaces.replace_dead_after().is_some()
             && others.can_do_without_this_one(&keyspaces);
         sim_hooks::planted!(ShortDiskStopsAll => let is_spared = false);
-        if health.set_spared(is_spared) && is_spared {
-            tracing::warn!(
-                "the disk stays nearly full: the other members accept writes again, which may fill it"
-            );
+        if disk::set_spared(is_spared) && is_spared {
+            tracing::warn!("the disk stays nearly full: the members accept writes again, which may fill it");
         }
         if is_spared || had_room_at.elapsed() >= FULL_TIME {
             short.clear();
@@ -132,7 +130,7 @@ impl ShortMembers {
     }
 }
 
-/// The keyspaces with a replica here whose growth this member refuses to its own clients.
+/// The keyspaces with a replica here for whose growth this member has no room.
 fn short_keyspaces(keyspaces: &Keyspaces) -> Vec<String> {
     let (is_short, is_nearly_full, in_memory) =
         (disk::shortage(0).is_some(), disk::essential_shortage().is_some(), memory::shortages());

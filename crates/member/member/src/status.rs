@@ -54,7 +54,7 @@ impl Context {
             requests: report.requests,
             symptoms: self.health.symptoms(),
             is_disk_unfit: budget::disk::is_full()
-                || self.health.is_spared()
+                || budget::disk::is_spared()
                 || self.keyspaces.is_disk_too_slow(default.id()),
             open_work: Some(self.collectors.open_work()),
             is_encrypted: self.config.encryption.is_some(),

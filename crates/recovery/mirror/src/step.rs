@@ -58,7 +58,8 @@ impl Mirror {
         }
         // Entries are never refused, since they may be what frees the space.
         if matches!(action, Action::Load(_)) {
-            let room = budget::disk::admit(0).and_then(|()| budget::memory::admit_write(&group.keyspace));
+            let room =
+                budget::disk::admit_write().and_then(|()| budget::memory::admit_write(&group.keyspace));
             room.map_err(|shortage| StepError::NoRoom(shortage.cause))?;
         }
         let command = MirrorCommand::Step(number, action.clone());

@@ -29,6 +29,7 @@ sim_hooks::process_local! {
     static RESERVE: AtomicU64 = AtomicU64::new(0);
     static PENDING: AtomicU64 = AtomicU64::new(0);
     static WAITING: AtomicU64 = AtomicU64::new(0);
+    static IS_SPARED: AtomicBool = AtomicBool::new(false);
     static IS_ANY_HEARD: AtomicBool = AtomicBool::new(false);
     /// By the name of the member.
     static HEARD: Mutex<BTreeMap<String, Heard>> = Mutex::new(BTreeMap::new());
@@ -96,7 +97,31 @@ pub fn free_inodes() -> Option<u64> {
     Some(FREE_INODES.load(Relaxed)).filter(|free| *free < u64::MAX)
 }
 
-/// Admits a write that adds data, and for which `bytes` must be free besides the reserve.
+/// Whether the other members accept growth although this one is short.
+pub fn is_spared() -> bool {
+    IS_SPARED.load(Relaxed)
+}
+
+/// Returns whether that is news.
+pub fn set_spared(is_spared: bool) -> bool {
+    IS_SPARED.swap(is_spared, Relaxed) != is_spared
+}
+
+/// A spared member stores every write that the others accept, so refusing its own clients would save no space. Once its disk is full it
+/// falls behind, and sends them away.
+pub(crate) fn follows_the_others() -> bool {
+    is_spared() && !is_full()
+}
+
+/// Admits a client's write that adds data to all replicas.
+///
+/// # Errors
+/// The reserve is reached.
+pub fn admit_write() -> Result<(), Shortage> {
+    if follows_the_others() { Ok(()) } else { admit(0) }
+}
+
+/// Admits work of this member alone, for which `bytes` must be free besides the reserve.
 ///
 /// # Errors
 /// They are not.
@@ -104,15 +129,15 @@ pub fn admit(bytes: u64) -> Result<(), Shortage> {
     require(needed_for(bytes))
 }
 
-/// As [`admit`], for `default` and `system`. They may use half the reserve, so they outlast a keyspace that fills the disk.
+/// As [`admit_write`], for `default` and `system`. They may use half the reserve, so they outlast a keyspace that fills the disk.
 ///
 /// # Errors
 /// That half is used up.
 pub fn admit_essential() -> Result<(), Shortage> {
-    require(essential_bytes())
+    if follows_the_others() { Ok(()) } else { require(essential_bytes()) }
 }
 
-/// Why [`admit_essential`] would refuse. It counts no refusal.
+/// Why [`admit_essential`] would refuse if this member were not spared. It counts no refusal.
 pub fn essential_shortage() -> Option<String> {
     lack_of(essential_bytes())
 }

@@ -45,6 +45,22 @@ pub(super) fn nearly_full(althing: &Althing) -> anyhow::Result<()> {
     Ok(())
 }
 
+pub(super) fn one_nearly_full(althing: &Althing) -> anyhow::Result<()> {
+    let disk = SmallDisk::mount("100m")?;
+    let mut cluster = Cluster::plan(althing, 3)?.with_ports(&["redis"])?;
+    cluster.nodes[0].data_dir = disk.dir.path().join("data");
+    let cluster = cluster.started()?;
+    answers(&cluster, 0, "set a 1", "OK")?;
+
+    fill(&disk, 6 << 20)?;
+    answers(&cluster, 1, "set b 1", FULL)?;
+    answers(&cluster, 1, "set b 2", "OK")?;
+    cluster.redis("redis", 0)?.expect("set b 3", "OK")?;
+    cluster.althing(0).run("put b 3")?;
+    println!("once the others go on, a member whose disk is nearly full accepts its clients' writes too");
+    Ok(())
+}
+
 /// Checks all that memcached's port answers to `requests` on one connection.
 fn memcached_answers(cluster: &Cluster, requests: &str, expected: &str) -> anyhow::Result<()> {
     let (mut stream, mut answer) =

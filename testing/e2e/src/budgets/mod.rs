@@ -27,6 +27,7 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
     idle::run(althing)?;
     caches::run(althing)?;
     disk::nearly_full(althing)?;
+    disk::one_nearly_full(althing)?;
     disk::failed_replicas(althing)
 }
 

@@ -74,8 +74,6 @@ struct State {
     waits: Vec<Wait>,
     symptoms: Vec<Symptoms>,
     earlier_totals: latency::Totals,
-    /// Whether the others go on although this member is short of disk.
-    is_spared: bool,
     is_stopping: bool,
 }
 
@@ -161,16 +159,6 @@ impl Health {
 
     pub fn symptoms(&self) -> Vec<Symptoms> {
         self.state().symptoms.clone()
-    }
-
-    /// Whether the others go on although this member is short of disk.
-    pub fn is_spared(&self) -> bool {
-        self.state().is_spared
-    }
-
-    /// Returns whether that is news.
-    pub fn set_spared(&self, is_spared: bool) -> bool {
-        std::mem::replace(&mut self.state().is_spared, is_spared) != is_spared
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -144,7 +144,11 @@ pub fn admit_write(keyspace: &str) -> Result<(), Shortage> {
         return Ok(());
     }
     let shortage = lock(&SHORTAGES).get(keyspace).cloned();
-    shortage.map_or(Ok(()), |Shortage { resource, cause }| Err(resource.refuse(cause)))
+    match shortage {
+        Some(Shortage { resource: Resource::Disk, .. }) if disk::follows_the_others() => Ok(()),
+        Some(Shortage { resource, cause }) => Err(resource.refuse(cause)),
+        None => Ok(()),
+    }
 }
 
 /// The keyspaces that [`admit_write`] refuses.
@@ -196,14 +200,6 @@ pub(super) fn divide(capacity: u64, resident: Resident) -> (u64, Vec<Allowance>)
     let mut shortages = BTreeMap::new();
     let mut note =
         |keyspace: &str, resource, cause| shortages.insert(keyspace.to_owned(), Shortage { resource, cause });
-    for (member, Allowance { keyspace, .. }) in all.filter(|(_, it)| it.size_bytes > it.bytes_max) {
-        let member = member.map_or("the member".to_owned(), |name| format!("member {name}"));
-        note(
-            keyspace,
-            Resource::Memory,
-            format!("keyspace {keyspace} has used up its share of the memory of {member}"),
-        );
-    }
     let without_files = accounts.iter().filter(|it| !it.has_files.load(Relaxed));
     let without_files: BTreeSet<_> = without_files.map(|it| it.keyspace.as_str()).collect();
     for (keyspace, (size, _)) in totals.into_iter().filter(|(keyspace, _)| !without_files.contains(keyspace))
@@ -211,6 +207,15 @@ pub(super) fn divide(capacity: u64, resident: Resident) -> (u64, Vec<Allowance>)
         if let Some(cause) = disk::shortage(checkpoint_bytes(size)) {
             note(keyspace, Resource::Disk, cause);
         }
+    }
+    // Last, because a spared member ignores the shortage of its disk, which must not hide this one.
+    for (member, Allowance { keyspace, .. }) in all.filter(|(_, it)| it.size_bytes > it.bytes_max) {
+        let member = member.map_or("the member".to_owned(), |name| format!("member {name}"));
+        note(
+            keyspace,
+            Resource::Memory,
+            format!("keyspace {keyspace} has used up its share of the memory of {member}"),
+        );
     }
     IS_ANY_SHORT.store(!shortages.is_empty(), Relaxed);
     *lock(&SHORTAGES) = shortages;
