@@ -47,9 +47,18 @@ pub(crate) struct Expired {
 impl Record {
     /// When the key expires, if it does.
     pub fn deadline(&self) -> Option<WallTime> {
+        self.last_end().filter(|_| !self.is_empty())
+    }
+
+    /// The [sweep time](Record::sweep_time), if the whole key expires then. It needs none of the members or fields.
+    pub(crate) fn end_of_key(&self) -> Option<WallTime> {
+        self.last_end().filter(|end| self.sweep_time() == Some(*end))
+    }
+
+    fn last_end(&self) -> Option<WallTime> {
         let claims = self.claims();
         let counted = claims.iter().filter(|it| !it.entry.is_lapsed() && it.subject != Subject::Losers);
-        counted.map(|claim| claim.end).max()?.time().filter(|_| !self.is_empty())
+        counted.map(|claim| claim.end).max()?.time()
     }
 
     /// Removes what has expired once the time `passed` has come.

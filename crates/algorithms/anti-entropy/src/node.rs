@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use protocol::WriteSeq;
 use storage::Engine;
-use types::{NodeId, Now, Time, planted};
+use types::{NodeId, Now, Time, WallTime, planted};
 
 use crate::config::Config;
 use crate::coordinator::Coordinator;
@@ -54,6 +54,8 @@ pub struct Status {
     pub tombstones: u64,
     /// The size of its keys and records, tombstones included, without the engine's overhead.
     pub bytes: u64,
+    /// The part of that which is tombstones and expired keys. They are removed only while all members are up.
+    pub hidden_bytes: u64,
     /// Hints that wait for delivery.
     pub hints: u64,
     /// Keys and tombstones of which the node is no home replica. A leaving member is drained when this is 0.
@@ -68,6 +70,13 @@ pub struct Status {
     pub repair_lag: Duration,
     /// Totals since it started.
     pub counters: Counters,
+}
+
+impl Status {
+    /// The size of what clients can see and delete.
+    pub fn visible_bytes(&self) -> u64 {
+        self.bytes - self.hidden_bytes
+    }
 }
 
 impl Node {
@@ -155,6 +164,9 @@ impl Node {
             self.transfer.tick(local)?;
             self.reaper.tick(local)?;
             local.store.survey()?;
+            // While all members are up, the reaper removes a key within two ticks, so counting it earlier would read it in vain.
+            let delay_ms = 2 * local.config.interval.as_millis() as i64;
+            local.store.count_expired(WallTime(local.passed().0.saturating_sub(delay_ms)))?;
         }
         self.deliver_own_messages()
     }
@@ -237,6 +249,7 @@ impl Node {
             keys: total.rows - total.tombstones,
             tombstones: total.tombstones,
             bytes: total.bytes,
+            hidden_bytes: self.local.store.hidden_bytes,
             hints: self.local.store.hint_count(),
             rows_to_hand_over: self.local.foreign_partitions().map(|(_, summary)| summary.rows).sum(),
             partitions_joining: self.local.joining.missing.len() as u64,

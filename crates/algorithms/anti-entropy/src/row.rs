@@ -65,6 +65,7 @@ pub(crate) struct Loaded {
     pub summary: Summary,
     pub own: Option<Dot>,
     pub due: Option<WallTime>,
+    pub end_of_key: Option<WallTime>,
     pub split: Option<Split>,
     pub buckets: Buckets,
     /// Of the buckets that were not read.
@@ -103,6 +104,7 @@ impl Loaded {
             summary: stored.summary(),
             own,
             due: stored.record.sweep_time(),
+            end_of_key: stored.record.end_of_key(),
             split,
             buckets,
             unloaded,

@@ -36,6 +36,10 @@ const TOMBSTONES: Space = Space(5);
 const BUCKETS: Space = Space(6);
 const DEADLINES: Space = Space(7);
 
+/// The most expired keys that one tick counts, which holds up requests for some milliseconds.
+const COUNTED_ROWS_MAX: usize = 16 * PAGE_ROWS;
+const COUNTED_BYTES_MAX: u64 = 64 * PAGE_BYTES as u64;
+
 /// The most split rows whose number of names is remembered.
 const NAME_COUNTS_MAX: usize = 16_384;
 
@@ -83,6 +87,10 @@ pub(crate) struct Store {
     first_due: Option<WallTime>,
     /// Where the search for heavy keys goes on; `None` once it has seen all rows.
     survey: Option<Bound<Bytes>>,
+    /// The size of the rows that no client can see, as far as they have been counted: tombstones up to `survey`, and expired keys up to
+    /// `expired_upto`. They are removed only while all members are up.
+    pub hidden_bytes: u64,
+    expired_upto: Option<(WallTime, Bytes)>,
     /// For each member with hints, how many.
     hints: BTreeMap<NodeId, u64>,
     /// For each member, the hints that are on their way to it and have not been renewed since.
@@ -115,6 +123,8 @@ impl Store {
             split_above: crate::config::SPLIT_BYTES,
             first_due: Some(WallTime(i64::MIN)),
             survey: Some(Bound::Unbounded),
+            hidden_bytes: 0,
+            expired_upto: None,
             hints,
             hints_sent: BTreeMap::new(),
             unsynced: BTreeMap::new(),
@@ -221,6 +231,11 @@ impl Store {
         buckets: &Buckets,
     ) -> Result<(), StoreError> {
         let row = row_key(key);
+        self.hidden_bytes -= self.hidden_part(key, &row, old.summary, old.end_of_key);
+        if let Some(new) = new {
+            self.hidden_bytes += self.hidden_part(key, &row, new.summary(), new.record.end_of_key());
+        }
+
         let mut batch = WriteBatch::default();
         match new {
             Some(new) if new.is_tombstone() => batch.put(TOMBSTONES, row.clone(), encoded(&new.digest)),
@@ -263,6 +278,39 @@ impl Store {
         Ok(())
     }
 
+    /// What a row adds to `hidden_bytes`.
+    fn hidden_part(&self, key: &Bytes, row: &Bytes, summary: Summary, end_of_key: Option<WallTime>) -> u64 {
+        let is_counted = match (end_of_key, &self.survey) {
+            (Some(end), _) => {
+                self.expired_upto.as_ref().is_some_and(|(due, last)| (end, key) <= (*due, last))
+            }
+            (None, _) if summary.tombstones == 0 => false,
+            (None, Some(Bound::Excluded(last))) => row <= last,
+            (None, survey) => survey.is_none(),
+        };
+        if is_counted { summary.bytes } else { 0 }
+    }
+
+    /// Counts the next keys that had expired by `passed` as hidden.
+    pub fn count_expired(&mut self, passed: WallTime) -> Result<(), StoreError> {
+        // From `first_due` on, the scan passes over fewer removed keys.
+        let after = self.expired_upto.clone().filter(|(due, _)| Some(*due) >= self.first_due);
+        let mut bytes = 0;
+        for (due, key) in self.due_keys(passed, after.as_ref(), COUNTED_ROWS_MAX)? {
+            if let Some(row) = self.get(&key)? {
+                bytes += row.size;
+                if row.record.end_of_key().is_some() {
+                    self.hidden_bytes += row.size;
+                }
+            }
+            self.expired_upto = Some((due, key));
+            if bytes >= COUNTED_BYTES_MAX {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     fn scan_buckets(
         &self,
         id: u64,
@@ -298,7 +346,7 @@ impl Store {
         Ok(keys)
     }
 
-    /// Looks for heavy keys in the next few rows. One pass after the start finds those that are not written again.
+    /// Looks for heavy keys and tombstones in the next few rows. One pass after the start finds those that are not written again.
     pub fn survey(&mut self) -> Result<(), StoreError> {
         let Some(low) = self.survey.take() else { return Ok(()) };
         let mut rows = 0;
@@ -306,7 +354,11 @@ impl Store {
         self.journal.scan(ROWS, low, Bound::Unbounded, &mut |key, row| {
             rows += 1;
             bytes += row.len();
-            self.heavy.note(&without_prefix(key.clone())?, Some(&Stored::from_bytes(row)?));
+            let stored = Stored::from_bytes(row)?;
+            self.heavy.note(&without_prefix(key.clone())?, Some(&stored));
+            if stored.is_tombstone() {
+                self.hidden_bytes += stored.size;
+            }
             let has_room = rows < 4 * PAGE_ROWS && bytes < 4 * PAGE_BYTES;
             self.survey = (!has_room).then_some(Bound::Excluded(key));
             Ok(continue_if(has_room))

@@ -6,7 +6,7 @@ use serving::prometheus::{Text, quoted};
 /// A family's name, type and help text, and a keyspace's sample.
 type Family = (&'static str, &'static str, &'static str, fn(&Status) -> u64);
 
-const FAMILIES: [Family; 25] = [
+const FAMILIES: [Family; 26] = [
     ("members", "gauge", "Members of the ring.", |it| it.members.len() as u64),
     ("members_down", "gauge", "Members of the ring that this one cannot reach.", |it| {
         it.members.iter().filter(|member| !member.is_alive).count() as u64
@@ -34,7 +34,12 @@ const FAMILIES: [Family; 25] = [
         "This member has all that the other replicas held this long ago.",
         |it| it.core.repair_lag.as_secs(),
     ),
-    ("size_bytes", "gauge", "Size of this member's data as the quota counts it.", |it| it.core.bytes),
+    ("size_bytes", "gauge", "Size of this member's data as the quota counts it.", |it| {
+        it.core.visible_bytes()
+    }),
+    ("hidden_bytes", "gauge", "Size of the deleted and expired keys that wait for a member.", |it| {
+        it.core.hidden_bytes
+    }),
     ("quota_bytes", "gauge", "The quota; 0 is none.", |it| it.quota_bytes),
     ("disk_bytes", "gauge", "Bytes of the state on disk.", |it| it.disk_bytes),
     ("requests_total", "counter", "Reads and writes that this member coordinated.", |it| it.requests),

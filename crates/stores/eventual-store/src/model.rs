@@ -120,7 +120,7 @@ impl Exporter for EventualModel {
 impl ReplicaHandle for Store {
     fn usage(&self) -> Usage {
         let status = self.status();
-        Usage { size_bytes: status.core.bytes, quota_bytes: status.quota_bytes }
+        Usage { size_bytes: status.core.visible_bytes(), quota_bytes: status.quota_bytes }
     }
 
     fn traffic(&self) -> Option<&Traffic> {
@@ -149,10 +149,12 @@ impl ReplicaHandle for Store {
             is_sloppy: options.is_sloppy,
             is_joining: status.core.partitions_joining > 0 || status.core.is_rolled_back,
             members_down: status.members.iter().filter(|member| !member.is_alive).count() as u64,
+            names_down: status.members.iter().filter(|it| !it.is_alive).map(|it| it.name.clone()).collect(),
             partitions_unavailable: status.unavailable_partitions as u64,
             hints: status.core.hints,
-            size_bytes: status.core.bytes,
+            size_bytes: status.core.visible_bytes(),
             quota_bytes: status.quota_bytes,
+            hidden_bytes: status.core.hidden_bytes,
             keys_with_many_siblings: status.heavy_keys.with_many_siblings() as u64,
             large_keys: status.heavy_keys.large() as u64,
             repair_lag_seconds: status.core.repair_lag.as_secs(),

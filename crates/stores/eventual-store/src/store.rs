@@ -341,9 +341,9 @@ impl Store {
     }
 
     fn check_quota(&self) -> Result<(), Error> {
-        budget::disk::admit(0)?;
+        budget::disk::admit_write()?;
         budget::disk::admit_elsewhere(self.name())?;
-        let is_full = (1..self.0.published.borrow().core.bytes).contains(&self.quota_bytes());
+        let is_full = (1..self.0.published.borrow().core.visible_bytes()).contains(&self.quota_bytes());
         if is_full { Err(Error::NoSpace(self.quota_bytes())) } else { Ok(()) }
     }
 

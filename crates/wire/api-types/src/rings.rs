@@ -23,6 +23,8 @@ pub struct RingStatus {
     pub is_joining: bool,
     /// Those that this member cannot reach.
     pub members_down: u64,
+    /// Their names.
+    pub names_down: Vec<String>,
     /// The partitions for which this member reaches too few replicas.
     pub partitions_unavailable: u64,
     /// Writes that wait here for another replica.
@@ -31,6 +33,8 @@ pub struct RingStatus {
     pub size_bytes: u64,
     /// 0 if there is none.
     pub quota_bytes: u64,
+    /// Deleted and expired keys, which the quota does not count. They stay while any member is down.
+    pub hidden_bytes: u64,
     /// Keys here with at least 25 siblings.
     pub keys_with_many_siblings: u64,
     /// Keys here with at least 2 MiB.

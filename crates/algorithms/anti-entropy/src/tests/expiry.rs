@@ -63,6 +63,33 @@ fn a_key_is_hidden_at_its_deadline_and_its_space_is_freed() {
 }
 
 #[test]
+fn what_waits_for_an_absent_member_is_counted_apart() {
+    let mut cluster = Cluster::new(3, Config { split_bytes: 0, ..config(3, 2, 2) });
+    let visible = |cluster: &Cluster| cluster.total(|status| status.visible_bytes());
+    cluster.cut(&[C]);
+    for key in (0..2 * PAGE_ROWS).map(|number| number.to_string()) {
+        cluster.update(A, &key, set_until("v", 3)).unwrap();
+    }
+    cluster.update(A, "set", add(&["a", "b"])).unwrap();
+    cluster.update(A, "set", expire(3)).unwrap();
+    cluster.update(A, "deleted", set("v")).unwrap();
+    cluster.update(A, "deleted", Update::Delete { context: None }).unwrap();
+    cluster.run(2);
+    assert!(visible(&cluster) > 0);
+    cluster.run(5);
+    assert_eq!(visible(&cluster), 0);
+    assert!(cluster.total(|status| status.hidden_bytes) > 0);
+
+    // The mark of its lapsed deadline is due, but the key is alive.
+    cluster.update(A, "7", set("again")).unwrap();
+    cluster.run(5);
+    assert!(visible(&cluster) > 0);
+    cluster.cut(&[]);
+    cluster.run(20);
+    assert_eq!((cluster.total(|status| status.hidden_bytes), cluster.value(C, "7")), (0, string("again")));
+}
+
+#[test]
 fn writes_keep_or_drop_the_deadline_as_in_redis() {
     let keep = Update::SetKeepingDeadline { value: bytes("2") };
     for (updates, deadline) in [

@@ -48,11 +48,13 @@ fn of_keyspace(name: &str, views: &[View<'_>]) -> Vec<Finding> {
         );
     }
     if let Some((member, ring)) = worst(views, 0, |ring| ring.members_down) {
-        let what = format!("{} cannot reach {} of {} members", member.name, ring.members_down, ring.members);
-        findings.push(
-            wrong(what, "start, reconnect or remove them; deleted keys take up room until then")
-                .follows_unreachable(),
-        );
+        let mut what =
+            format!("{} cannot reach {} of {} members", member.name, ring.members_down, ring.members);
+        if ring.hidden_bytes > 0 {
+            let absent = ring.names_down.join(", ");
+            what += &format!("; {} of deleted and expired keys wait for {absent}", size(ring.hidden_bytes));
+        }
+        findings.push(wrong(what, "start, reconnect or remove them").follows_unreachable());
     }
     if let Some((_, ring)) = worst(views, 0, |ring| ring.replicas.saturating_sub(ring.members)) {
         let what = format!("each key has only {} of {} replicas", ring.members, ring.replicas);
