@@ -60,7 +60,7 @@ impl SpoolSpace {
 }
 
 fn reserve(used: &AtomicU64, bytes: u64, bytes_max: u64) -> bool {
-    used.fetch_update(Relaxed, Relaxed, |used| Some(used + bytes).filter(|sum| *sum <= bytes_max)).is_ok()
+    used.try_update(Relaxed, Relaxed, |used| Some(used + bytes).filter(|sum| *sum <= bytes_max)).is_ok()
 }
 
 /// The next piece between two positions.

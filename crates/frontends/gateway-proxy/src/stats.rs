@@ -201,7 +201,7 @@ impl Gauge {
     pub(crate) fn enter_below(&self, limit: u64) -> Option<Slot> {
         let raised = self
             .0
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| (count < limit).then_some(count + 1));
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |count| (count < limit).then_some(count + 1));
         raised.ok().map(|_| Slot(self.0.clone()))
     }
 }

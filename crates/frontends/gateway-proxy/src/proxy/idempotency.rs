@@ -1,4 +1,4 @@
-//! `Idempotency-Key` (draft-ietf-httpapi-idempotency-key-header): a request reaches a backend at most once, and repeats get its
+//! `Idempotency-Key` (draft-ietf-httpapi-idempotency-key-header): a backend runs a request at most once, and repeats get its
 //! response from the store.
 //!
 //! ```text
@@ -171,13 +171,14 @@ async fn run_once(
         }
     }
     let result = match forward(client, route, request, trail, slot).await {
-        Ok(response) if request.is_private => Ok(response),
+        Ok(response) if request.is_private || was_not_run(&response) => Ok(response),
         Ok(response) if is_stream(response.headers()) => return Ok(pass_stream(client, finish, response)),
         Ok(response) => read_ahead(response).await,
         Err(refusal) => Err(refusal),
     };
     finish.response = match &result {
-        Ok(response) if request.is_private => withheld(response.status()),
+        Ok(response) if was_not_run(response) => None,
+        Ok(response) if request.is_private => Some(withheld()),
         Ok(response) => Some(stored(response)),
         Err(refusal) => trail.was_sent.then(|| stored(&refusal.response(false).map(Content::from))),
     };
@@ -244,14 +245,22 @@ fn stored(response: &Response<Content>) -> StoredResponse {
     }
 }
 
-/// What is stored of a private response: only that there was one. A challenge frees the key for the next step of the login.
-fn withheld(status: StatusCode) -> Option<StoredResponse> {
-    let is_challenge = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::PROXY_AUTHENTICATION_REQUIRED);
-    (!is_challenge).then(|| StoredResponse {
-        status: StatusCode::CONFLICT.as_u16(),
-        headers: Vec::new(),
-        body: None,
-    })
+/// Whether the backend says that it has not run the request, and expects another try or the next step of a login. That frees the key.
+fn was_not_run(response: &Response<Content>) -> bool {
+    match response.status() {
+        StatusCode::UNAUTHORIZED
+        | StatusCode::PROXY_AUTHENTICATION_REQUIRED
+        | StatusCode::REQUEST_TIMEOUT
+        | StatusCode::TOO_EARLY
+        | StatusCode::TOO_MANY_REQUESTS => true,
+        StatusCode::SERVICE_UNAVAILABLE => response.headers().contains_key(header::RETRY_AFTER),
+        _ => false,
+    }
+}
+
+/// What is stored of a private response: only that there was one.
+fn withheld() -> StoredResponse {
+    StoredResponse { status: StatusCode::CONFLICT.as_u16(), headers: Vec::new(), body: None }
 }
 
 fn replay(stored: StoredResponse) -> Option<Response<Content>> {

@@ -87,6 +87,29 @@ async fn an_idempotency_key_is_forwarded_once_and_then_replayed() {
 }
 
 #[sim_test::test]
+async fn an_answer_that_asks_for_another_try_frees_the_key() {
+    let fixture = Fixture::start().await;
+    let backend = Backend::start(|request| {
+        let status = request.uri().path()[1..4].parse().unwrap();
+        let name = if request.uri().path().ends_with("later") { "retry-after" } else { "x-other" };
+        async move { reply(status, &[(name, "1")], "") }
+    })
+    .await;
+    fixture.register(backend.port).await;
+    fixture.route(json!({ "idempotency": "required", "eject_after": 0, "breaker_after": 0 })).await;
+    for (path, runs) in
+        [("/429", 2), ("/401", 2), ("/408", 2), ("/425", 2), ("/503/later", 2), ("/503", 1), ("/400", 1)]
+    {
+        let before = backend.count();
+        for _ in 0..2 {
+            let response = fixture.send("POST", path, &[("idempotency-key", path)], "").await;
+            assert_eq!(response.status().as_str(), &path[1..4]);
+        }
+        assert_eq!(backend.count() - before, runs, "{path}");
+    }
+}
+
+#[sim_test::test]
 async fn a_full_route_refuses_a_new_key_without_a_write_and_still_replays_an_old_one() {
     let fixture = Fixture::start().await;
     let backend = Backend::start(|request| {
