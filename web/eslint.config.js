@@ -1,10 +1,11 @@
 import js from "@eslint/js";
+import { defineConfig } from "eslint/config";
 import globals from "globals";
 import typescript from "typescript-eslint";
 
 const MARKUP_SINKS = /^(innerHTML|outerHTML|insertAdjacentHTML|dangerouslySetInnerHTML)$/;
 
-export default typescript.config(
+export default defineConfig(
   js.configs.recommended,
   ...typescript.configs.strict,
   {
