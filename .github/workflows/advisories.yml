@@ -17,6 +17,6 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: rustup toolchain install 1.95 --profile minimal --no-self-update && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal --no-self-update && rustup default 1.100
       # It installs cargo-deny, and also fails if the database cannot be fetched.
       - run: cargo xtask check advisories

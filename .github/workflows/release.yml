@@ -34,7 +34,7 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     # The packages need this system's glibc or a newer one, and the image takes its libraries from here.
-    container: docker.io/library/rust:1.95-bookworm
+    container: docker.io/library/rust:1.100-bookworm
     timeout-minutes: 300
     permissions:
       contents: read
@@ -67,7 +67,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: rustup toolchain install 1.95 --profile minimal --component llvm-tools --no-self-update && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal --component llvm-tools --no-self-update && rustup default 1.100
       - name: Build, train, build again and package
         run: cargo xtask package
       - name: Unpack the tarball

@@ -281,7 +281,7 @@ impl Bench {
 
 async fn work(mut client: Client, started: Arc<AtomicU64>, end: u64) -> anyhow::Result<()> {
     let take = |next: u64| (next < end).then_some(next + 1);
-    while let Ok(id) = started.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take) {
+    while let Ok(id) = started.try_update(Ordering::Relaxed, Ordering::Relaxed, take) {
         client.transfer(id, (id % ACCOUNTS) as i32).await?;
     }
     Ok(())

@@ -114,7 +114,7 @@ fn sector(
 
 /// Makes the checksums of all whole sectors of a segment true, but for those that are zero.
 pub(super) fn renew_checksums(segment: u64, bytes: &mut [u8]) {
-    for (number, sector) in (0..).zip(bytes.chunks_exact_mut(SECTOR)) {
+    for (number, sector) in (0..).zip(bytes.as_chunks_mut::<SECTOR>().0) {
         if sector.iter().any(|byte| *byte != 0) {
             seal(segment, number, sector);
         }

@@ -22,5 +22,5 @@ struct Cli {
 
 fn main() -> ExitCode {
     let Cli { args, json } = Cli::parse();
-    sim_cli::run(&args, json).unwrap_or_else(|failure| failure.report())
+    report::failure::conclude(sim_cli::run(&args, json))
 }

@@ -102,7 +102,7 @@ impl Shop<'_> {
         let instance = self.instances[index].clone();
         let address = server::serve(self.member, move |path| {
             instance.requests.fetch_add(1, Relaxed);
-            match Some(fault).filter(|_| instance.is_faulty.load(Relaxed)) {
+            match instance.is_faulty.load(Relaxed).then_some(fault) {
                 Some(Fault::Hangs) => sleep(Duration::from_secs(3_600)),
                 Some(Fault::Lags) => sleep(10 * latency.max(Duration::from_millis(50))),
                 Some(Fault::Fails) => return 500,

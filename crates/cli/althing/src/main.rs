@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use allocator as _;
+use workspace_hack as _;
 
 fn main() -> ExitCode {
     command_line::main()

@@ -3,7 +3,6 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use process_kit::logging;
 use process_kit::shutdown_requested;
@@ -112,7 +111,7 @@ pub fn run(client: &ClientArgs, args: &AgentArgs) -> Outcome {
             shutdown_requested(false),
         )
         .await?;
-        Ok(ExitCode::SUCCESS)
+        Ok(())
     }))
 }
 

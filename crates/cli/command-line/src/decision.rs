@@ -48,8 +48,8 @@ pub async fn restoring(client: &Client, restore: impl AsyncFnOnce(&Client) -> Ou
     if client.keyspace().is_some() || !matches!(is_awaited(&operator).await, Ok(true)) {
         return restore(client).await;
     }
-    let code = restore(&operator).await?;
-    await_serving(client).await.map(|()| code)
+    restore(&operator).await?;
+    await_serving(client).await
 }
 
 async fn is_awaited(operator: &Client) -> Result<bool, ApiFailure> {

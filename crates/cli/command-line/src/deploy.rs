@@ -1,7 +1,6 @@
 //! `althing deploy`: its flags, and the client by which it asks the cluster.
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -88,11 +87,13 @@ impl Cluster for Connector {
 
     fn await_can_stop(&self, login: &Login, member: &str, wait: Duration) -> Result<(), Failure> {
         let args = CanStopArgs { member: Some(member.to_owned()), wait: Some(wait), quorum_only: false };
-        if block_on(Box::pin(can_stop::run(&self.client(login)?, &args)))? == ExitCode::SUCCESS {
-            return Ok(());
+        match block_on(Box::pin(can_stop::run(&self.client(login)?, &args))) {
+            Err(failure) if failure.is_verdict() => {
+                Err(Failure::new(format_args!("{member} was not restarted, because it cannot stop"))
+                    .next("althing doctor"))
+            }
+            outcome => outcome,
         }
-        Err(Failure::new(format_args!("{member} was not restarted, because it cannot stop"))
-            .next("althing doctor"))
     }
 
     fn await_serving(&self, login: &Login, wait: Duration) -> Result<(), Failure> {

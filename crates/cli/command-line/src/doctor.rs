@@ -1,13 +1,12 @@
 //! `althing doctor`: its flags, and how its findings are printed.
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use admin::doctor::{Finding, Timing, Verdict, examine, problems};
 use clap::Args;
 use client::Client;
-use report::failure::{Failure, Outcome};
+use report::failure::{self, Failure, Outcome};
 use report::output;
 use report::table::{Cell, Table};
 
@@ -42,7 +41,7 @@ pub async fn run(client: &Client, args: &DoctorArgs) -> Outcome {
     findings.iter_mut().for_each(|finding| finding.warn_only(&args.warn_only));
     let is_well = findings.iter().all(|finding| finding.verdict != Verdict::Wrong);
     print(&findings, client.json)?;
-    Ok(if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    failure::verdict(is_well)
 }
 
 fn print(findings: &[Finding], as_json: bool) -> Result<(), Failure> {

@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use member_process::Host;
 
 use crate::cli::{self, Cli, Command};
-use crate::failure::Failure;
+use crate::failure::{self, Failure};
 use crate::serve;
 
 /// Runs `althing` with these arguments. The caller sets up logging.
@@ -31,5 +31,5 @@ pub fn run(
             _ => crate::run(cli),
         }
     };
-    run().unwrap_or_else(|failure| failure.report())
+    failure::conclude(run())
 }

@@ -161,15 +161,15 @@ async fn resume(client: &Client, status: &ForkStatus, args: &ResumeArgs) -> Outc
         total.resumed.extend(report.resumed);
         total.failed.extend(report.failed);
     }
-    let printed = match client.json {
+    match client.json {
         true => output::json(&serde_json::json!(total))?,
         false => output::line(format_args!("{} of {} {done}", total.resumed.len(), names.len()))?,
-    };
+    }
     if args.forget && !total.resumed.is_empty() {
         output::warning("forgotten work has ended without a call: nothing was completed or undone");
     }
     if total.failed.is_empty() {
-        let Some(scan) = status.pending_scans.first().filter(|_| args.all) else { return Ok(printed) };
+        let Some(scan) = status.pending_scans.first().filter(|_| args.all) else { return Ok(()) };
         let what = format!(
             "resource {} has not been read since the fork, so more may be in doubt",
             readable(&scan.resource)

@@ -229,9 +229,9 @@ pub async fn run(client: &Client, args: &ImportArgs) -> Outcome {
         assess::Options { credentials: options.source_credentials.clone(), ..assess::Options::default() };
     let skips_plan = *skip_plan || !args.more_files.is_empty();
     let baseline = if skips_plan { None } else { assess::prepare(client, source, &checks).await? };
-    let exit_code = migrate::import(client, source, &options).await?;
+    migrate::import(client, source, &options).await?;
     if let Some(baseline) = baseline {
         baseline.warn_of_changes().await;
     }
-    Ok(exit_code)
+    Ok(())
 }

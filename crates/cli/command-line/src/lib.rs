@@ -161,5 +161,5 @@ fn run(cli: Cli) -> Outcome {
 
 fn completions(shell: clap_complete::Shell) -> Outcome {
     clap_complete::generate(shell, &mut cli::command(), "althing", &mut std::io::stdout());
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }

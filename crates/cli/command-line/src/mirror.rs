@@ -93,15 +93,15 @@ pub async fn run(client: &Client, command: &MirrorCommand) -> Outcome {
             patient.api_send(Method::DELETE, &path, &()).await?
         }
     };
-    let printed = match client.json {
+    match client.json {
         true => output::json(&serde_json::json!(status))?,
         false => output::line(describe(&status).join("\n"))?,
-    };
+    }
     match status.digests.filter(|digests| {
         matches!(command, MirrorCommand::Status { compare: true }) && !digests.differing.is_empty()
     }) {
         Some(_) => Err(Failure::new("the mirror differs from its source")),
-        None => Ok(printed),
+        None => Ok(()),
     }
 }
 

@@ -1,6 +1,5 @@
 //! `althing operations`: lists the cluster's recent requests by total time.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use api_types::operations::{
@@ -62,7 +61,7 @@ pub async fn run(client: &Client, args: &OperationsArgs) -> Outcome {
         output::warning(escape::controls(format_args!("the requests of {member} are unknown: {error}")));
     }
     match listing.unreachable.is_empty() {
-        true => Ok(ExitCode::SUCCESS),
+        true => Ok(()),
         false => Err(Failure::new("the figures are incomplete").next("althing doctor")),
     }
 }

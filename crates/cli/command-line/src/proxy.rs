@@ -1,6 +1,5 @@
 //! `althing proxy`: a process between clients and a cluster.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use bft_proxy::Replicas;
@@ -54,5 +53,5 @@ async fn stand(endpoints: &[String], args: &ProxyArgs) -> Outcome {
         served = bft_proxy::serve(replicas, listener, Box::pin(stopped)) => served.map_err(Failure::new)?,
         () = drained => {}
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }

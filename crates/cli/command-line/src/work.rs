@@ -1,7 +1,6 @@
 //! `althing work`: lists the open work of all services, and acts on it.
 
 use std::io::{self, IsTerminal};
-use std::process::ExitCode;
 use std::time::Duration;
 
 use api_types::work::{PATH, UnreadWork, Work, WorkAction, WorkKind, WorkListing, WorkState, WorkVerb};
@@ -138,7 +137,7 @@ async fn list(client: &Client, kind: Option<&str>, prefix: Option<&str>) -> Outc
     }
     warn_of_gaps(&listing);
     match listing.unread.is_empty() {
-        true => Ok(ExitCode::SUCCESS),
+        true => Ok(()),
         false => Err(Failure::new("the list is incomplete").next("althing doctor")),
     }
 }

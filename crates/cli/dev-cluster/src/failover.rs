@@ -3,14 +3,13 @@
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::ops::RangeInclusive;
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use client::Client;
 use client::proto::pb;
 use consensus_dispatch::ProtocolName;
 use process_kit::{block_on, shutdown_requested};
-use report::failure::{Failure, Outcome};
+use report::failure::{self, Failure, Outcome};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::memory_dir::MemoryDir;
@@ -104,7 +103,7 @@ async fn show(nodes: &mut Nodes) -> Outcome {
         lost = lost.max(WRITES - found);
     }
     say(format_args!("\nVerdict: {WRITES} writes acknowledged, {lost} lost."))?;
-    Ok(if lost == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    failure::verdict(lost == 0)
 }
 
 /// On a closed pipe, `output::line` would exit without removing the members' data.

@@ -20,7 +20,6 @@ mod reservation;
 mod run_file;
 mod services;
 
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use board::Board;
@@ -134,7 +133,7 @@ async fn supervise(plan: Plan, mut moved: Option<NodePlan>, options: &Options) -
         board.say(&format!("{name} did not stop in time and was killed"));
     }
     board.say("stopped");
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 fn not_started(nodes: &Nodes, death: nodes::Death) -> Failure {

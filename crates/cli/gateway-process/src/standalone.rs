@@ -1,7 +1,6 @@
 //! `althing gateway`: a gateway in a process of its own, which follows the cluster at `--endpoints`.
 
 use std::path::Path;
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -115,7 +114,7 @@ async fn serve(client: &Client, options: &Options<'_>) -> Outcome {
         () = stop => tracing::info!("stopped"),
         why = shutdown_requested(false) => tracing::warn!("{why} again: cutting the remaining connections"),
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 fn bind_admin(address: &str, inherited: &mut Sockets, own: &mut Sockets) -> Result<TcpListener, Failure> {

@@ -29,7 +29,6 @@ mod template;
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::ExitCode;
 
 use report::escape::shell_word;
 use report::failure::{Failure, Outcome};
@@ -109,7 +108,7 @@ pub fn run(args: &InitArgs) -> Outcome {
         ))
         .next("save each certificate, followed by any intermediate ones, and run `althing init` again"));
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// Warns of each setting and port that the members' present files have, and their new `configurations` lack.

@@ -18,5 +18,5 @@ fn main() -> ExitCode {
         Cli::Lab(args) => lab::run(&args),
         Cli::Sim(args) => sim_cli::run(&args, false),
     };
-    outcome.unwrap_or_else(|failure| failure.report())
+    report::failure::conclude(outcome)
 }

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, ExitCode, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use report::failure::{Failure, Outcome};
@@ -53,5 +53,5 @@ pub fn run() -> Outcome {
         std::thread::sleep(GRACE);
         kill_process_group(group, Signal::KILL).ok(); // or it has ended
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }

@@ -9,7 +9,7 @@
 
 use std::io;
 use std::os::unix::process::CommandExt;
-use std::process::{Command, ExitCode};
+use std::process::Command;
 use std::time::Duration;
 
 use built_in::Options;
@@ -170,7 +170,7 @@ async fn serve(
             .next("check its disk; it recovers as after a crash when it starts again"));
     }
     tracing::info!("stopped");
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 async fn ended(member: Member, fault: Fault, config: &Config, restart: fn() -> io::Error) -> Failure {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use os::{LogFile, LogOutput, LogQueue};
-use report::failure::{Failure, Outcome};
+use report::failure::{self, Failure, Outcome};
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::field::{Field, Visit};
@@ -72,7 +72,10 @@ pub fn flush() -> bool {
 /// Writes the last lines of the log and then the failure, if any. Returns what the process ends with, even if standard error is blocked.
 pub fn finish(outcome: Outcome) -> ExitCode {
     let can_print = flush();
-    outcome.unwrap_or_else(|failure| if can_print { failure.report() } else { failure.code() })
+    match outcome {
+        Err(failure) if !can_print => failure.code(),
+        outcome => failure::conclude(outcome),
+    }
 }
 
 /// A panic's message follows the lines that led to it, and does not block its thread.

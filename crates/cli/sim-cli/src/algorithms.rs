@@ -5,12 +5,11 @@ mod summary;
 
 use std::ops::RangeInclusive;
 use std::path::Path;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use event_schema::Recorder;
 use report::escape::shell_word;
-use report::failure::{Failure, Outcome};
+use report::failure::{self, Failure, Outcome};
 use report::output;
 use sim_algorithms::{Options, Report};
 use sim_consensus::{Fault, Shape, Target, Timed};
@@ -101,7 +100,7 @@ pub fn replay(options: &Options, seed: u64, trace: Option<&Path>) -> Outcome {
     if let Some(path) = trace {
         output::line(format_args!("trace: althing sim show {}", shell_word(path.display())))?;
     }
-    Ok(if report.failure.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    failure::verdict(report.failure.is_none())
 }
 
 fn write_trace(options: &Options, seed: u64, path: &Path) -> Result<Report, Failure> {

@@ -1,7 +1,6 @@
 //! `althing sim balance`: the load-balancing policies side by side, with a slow, a failing and a frozen backend.
 
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::Duration;
 
 use balancing::Policy;
@@ -79,7 +78,7 @@ pub fn run(args: &BalanceArgs, json: bool) -> Outcome {
             write(dir, name, &svg)?;
         }
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 fn measure(experiment: Experiment, policy: Policy) -> Row {

@@ -3,7 +3,6 @@
 mod plots;
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -14,7 +13,7 @@ use sim_consensus::{ProtocolName, Report};
 use types::ColdSort;
 
 use super::{JOBS_MAX, count, interrupt, seed_range, thread_count};
-use report::failure::{Failure, Outcome};
+use report::failure::{self, Failure, Outcome};
 use report::output::{self, progress_bar};
 use report::table::{Cell, Table};
 use types::sync::lock;
@@ -63,7 +62,7 @@ pub fn run(args: &CompareArgs, json: bool) -> Outcome {
     let (measured, broken) = measure(&cases, jobs, &bar, &stop);
     bar.finish_and_clear();
     if stop.load(Ordering::Relaxed) {
-        return Ok(ExitCode::from(interrupt::CODE));
+        return failure::exit_with(interrupt::CODE);
     }
     let figures = args.protocols.0.iter().map(|protocol| {
         let own = measured.iter().filter(|((of, ..), _)| of == protocol);
@@ -82,7 +81,7 @@ pub fn run(args: &CompareArgs, json: bool) -> Outcome {
         eprintln!("\n{}: {report}", report.protocol);
     }
     match broken.len() {
-        0 => Ok(ExitCode::SUCCESS),
+        0 => Ok(()),
         count => Err(Failure::new(format_args!("{count} of {} runs violated an invariant", cases.len()))),
     }
 }

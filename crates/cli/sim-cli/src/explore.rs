@@ -1,7 +1,6 @@
 //! `althing sim explore`: every order of events in a small cluster (`sim_consensus::explore`).
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use sim_consensus::{Options, ProtocolName};
 
 use super::interrupt;
 use super::ledger::LedgerArgs;
-use report::failure::{Failure, Outcome};
+use report::failure::{self, Failure, Outcome};
 use report::output::{self, bad};
 use report::table::{Cell, Table};
 
@@ -91,9 +90,9 @@ pub fn run(args: &ExploreArgs, json: bool) -> Outcome {
         }
     }
     args.ledger.append(&campaign)?;
-    let Some((_, path)) = &explored.violation else { return Ok(ExitCode::SUCCESS) };
+    let Some((_, path)) = &explored.violation else { return Ok(()) };
     args.save(path)?;
-    Ok(ExitCode::FAILURE)
+    failure::verdict(false)
 }
 
 impl ExploreArgs {
@@ -170,10 +169,10 @@ fn walk(bounds: &Bounds, options: &Options, path: &std::path::Path) -> Outcome {
     }
     output::line(path)?;
     match broken {
-        None => Ok(ExitCode::SUCCESS),
+        None => Ok(()),
         Some(broken) => {
             output::line(format_args!("{}: {broken}", bad("FAILED")))?;
-            Ok(ExitCode::FAILURE)
+            failure::verdict(false)
         }
     }
 }

@@ -3,12 +3,11 @@
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use event_schema::{Header, Recorder};
 use report::escape::shell_word;
-use report::failure::{Failure, Outcome};
+use report::failure::{self, Failure, Outcome};
 use report::output;
 use sim_consensus::{Options, Report};
 use types::sync::lock;
@@ -26,7 +25,7 @@ pub fn run(options: &Options, seed: u64, trace: Option<&Path>) -> Outcome {
     if let Some(path) = trace {
         output::line(format_args!("trace: althing sim show {}", shell_word(path.display())))?;
     }
-    Ok(if report.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    failure::verdict(report.is_ok())
 }
 
 /// Where the trace of a failure is left.

@@ -4,8 +4,6 @@ mod gossip;
 mod placement;
 mod raft;
 
-use std::process::ExitCode;
-
 use clap::Args;
 use report::failure::Outcome;
 use report::output::{self, progress_bar};
@@ -62,5 +60,5 @@ pub fn run(args: &ScaleArgs, json: bool) -> Outcome {
             placement::section(&placement),
         ))?;
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,7 +13,7 @@ use types::ColdSort;
 
 use super::ledger::LedgerArgs;
 use super::{hashes, interrupt, replay};
-use report::failure::{Failure, Outcome};
+use report::failure::{self, Failure, Outcome};
 use report::output::{self, bad, progress_bar};
 use report::table::{Cell, Table};
 use types::sync::lock;
@@ -74,7 +73,7 @@ pub fn run(search: &Search) -> Outcome {
         hashes::write(&found.hashes, path)?;
     }
     match found.failures.is_empty() && stop.load(Ordering::Relaxed) {
-        true => Ok(ExitCode::from(interrupt::CODE)),
+        true => failure::exit_with(interrupt::CODE),
         false => report_failures(search, &found),
     }
 }
@@ -168,7 +167,7 @@ impl Found {
 }
 
 fn report_failures(search: &Search, found: &Found) -> Outcome {
-    let Some(first) = found.failures.first() else { return Ok(ExitCode::SUCCESS) };
+    let Some(first) = found.failures.first() else { return Ok(()) };
     for report in found.failures.iter().filter(|_| !search.json) {
         output::line(format_args!("\n{report}"))?;
     }

@@ -4,7 +4,6 @@
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use clap::Args;
 use event_schema::{Filter, Format, Kind, OpId, Reader, ShowError};
@@ -68,7 +67,7 @@ pub fn run(args: &ShowArgs) -> Outcome {
             let (all, shown) = export(format, open()?, &args.filter(), path, &wrong)?;
             output::line(format_args!("{}: {shown} of {all} events", path.display()))?;
         }
-        return Ok(ExitCode::SUCCESS);
+        return Ok(());
     }
     let file = open()?;
     let mut out = BufWriter::new(io::stdout().lock());
@@ -76,10 +75,10 @@ pub fn run(args: &ShowArgs) -> Outcome {
         Ok((all, shown)) => {
             drop(out);
             eprintln!("{shown} of {all} events");
-            Ok(ExitCode::SUCCESS)
+            Ok(())
         }
         // Whoever reads us has seen enough.
-        Err(ShowError::Write(error)) if error.kind() == io::ErrorKind::BrokenPipe => Ok(ExitCode::SUCCESS),
+        Err(ShowError::Write(error)) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         Err(error) => Err(wrong(with_sources(&error))),
     }
 }

@@ -1,7 +1,6 @@
 //! `althing sim shrink`: minimises the fault schedule of a failing seed.
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use clap::Args;
 use indicatif::ProgressBar;
@@ -53,7 +52,7 @@ pub fn run(args: &ShrinkArgs) -> Outcome {
     })?;
     output::line(format_args!("{runs} runs\n\n{schedule}\n{violation}"))?;
     output::line(format_args!("replay: {replay}"))?;
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// The smallest failing run of either simulator.

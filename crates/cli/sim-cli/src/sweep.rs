@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZero;
-use std::process::ExitCode;
 use std::str::FromStr;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -17,7 +16,7 @@ use types::NodeId;
 use super::ledger::LedgerArgs;
 use super::search::broken_cell;
 use super::{JOBS_MAX, count, interrupt, thread_count};
-use report::failure::{Failure, Outcome};
+use report::failure::{self, Failure, Outcome};
 use report::output::{self, progress_bar};
 use report::table::{Cell, Table};
 use types::sync::lock;
@@ -92,8 +91,8 @@ pub fn run(args: &SweepArgs, json: bool) -> Outcome {
     }
     args.ledger.append(&campaign)?;
     match found.findings.len() {
-        0 if stop.load(Ordering::Relaxed) => Ok(ExitCode::from(interrupt::CODE)),
-        0 => Ok(ExitCode::SUCCESS),
+        0 if stop.load(Ordering::Relaxed) => failure::exit_with(interrupt::CODE),
+        0 => Ok(()),
         count => Err(Failure::new(format_args!("{count} of {runs} cases violated an invariant"))),
     }
 }

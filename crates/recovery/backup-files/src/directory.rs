@@ -5,7 +5,6 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
-use std::process::ExitCode;
 
 use api_types::backup::manifest::{Entry, Manifest};
 use client::Client;
@@ -130,7 +129,7 @@ pub fn fingerprint(directory: &Path, files: &Files, keys: Option<&Keyring>) -> R
 /// Ends a command that has done its work. `verdict` heads the list of gaps, if there are any.
 pub fn conclude(client: &Client, verdict: &str, gaps: &[String]) -> Outcome {
     if gaps.is_empty() {
-        return Ok(ExitCode::SUCCESS);
+        return Ok(());
     }
     if client.json {
         output::json(&json!({ "gaps": gaps }))?;

@@ -33,9 +33,9 @@ pub fn save_bundle<'a>(
         match Cluster::find(client).await {
             Ok(Some(cluster)) => {
                 let cluster = cluster.at_one_moment().await?;
-                let code = save_bundle_from(formats, client, &cluster, path, keys).await?;
+                save_bundle_from(formats, client, &cluster, path, keys).await?;
                 cluster.report_saved().await;
-                Ok(code)
+                Ok(())
             }
             Err(failure) if !is_etcd(client).await => Err(failure),
             // etcd has one keyspace, and a port of `--listen` names one.
@@ -103,9 +103,9 @@ pub fn save_all<'a>(
     Box::pin(async move {
         directory::check_new(client, directory)?;
         let cluster = Cluster::open(client).await?.at_one_moment().await?;
-        let code = directory::save(formats, client, &cluster, directory, keys).await?;
+        directory::save(formats, client, &cluster, directory, keys).await?;
         cluster.report_saved().await;
-        Ok(code)
+        Ok(())
     })
 }
 

@@ -7,7 +7,6 @@
 //! The writes are ordinary ones, so watchers and followers see them, and history does not fork.
 
 use std::collections::BTreeSet;
-use std::process::ExitCode;
 
 use api_types::keyspace::{CHANGE_TIMEOUT, KeyspaceList, PATH};
 use backup_files::directory;
@@ -73,7 +72,7 @@ pub(crate) fn restore<'a>(
         let before = source.compare(&target, prefix).await?;
         wanted.show_plan(client, &before, source.why_skipped())?;
         if *is_dry_run {
-            return Ok(ExitCode::SUCCESS);
+            return Ok(());
         }
 
         let mut planned = before.differences;

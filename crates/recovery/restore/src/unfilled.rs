@@ -1,7 +1,5 @@
 //! A keyspace that a restore creates and leaves empty.
 
-use std::process::ExitCode;
-
 use backup_files::format::{BackupFile, Restore, Verified};
 use client::Client;
 use report::failure::{Failure, Outcome};
@@ -26,7 +24,7 @@ impl BackupFile for Unfilled {
         output::warning(format_args!(
             "keyspace {name} has no files, so it starts empty; to fill it, run: althing snapshot restore {origin} --keyspace {name}"
         ));
-        Ok(ExitCode::SUCCESS)
+        Ok(())
     }
 
     async fn check_target(&self, client: &Client) -> Result<(), Failure> {

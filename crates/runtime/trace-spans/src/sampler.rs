@@ -159,7 +159,7 @@ impl RateLimiter {
             let next = full_at.max(now.0) + interval_ns;
             (next <= now.0 + rate.burst * interval_ns).then_some(next)
         };
-        self.full_at_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
+        self.full_at_ns.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
     }
 }
 

@@ -138,7 +138,7 @@ impl Reply {
 
     /// A value in an array of names and values, or nil.
     pub fn field(&self, name: &str) -> &Reply {
-        let pair = self.items().chunks_exact(2).find(|pair| pair[0].bytes() == name.as_bytes());
+        let pair = self.items().as_chunks::<2>().0.iter().find(|pair| pair[0].bytes() == name.as_bytes());
         pair.map_or(&Reply::Nil, |pair| &pair[1])
     }
 

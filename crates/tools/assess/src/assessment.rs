@@ -1,7 +1,6 @@
 //! What an assessment has found so far, and its verdict.
 
 use std::fmt::{self, Display};
-use std::process::ExitCode;
 
 use migrate::RedisPlan;
 use report::failure::Failure;
@@ -113,12 +112,12 @@ impl Assessment {
 
 impl Verdict {
     /// 2 is taken by a wrong command line.
-    pub(crate) fn exit_code(self) -> ExitCode {
-        ExitCode::from(match self {
+    pub(crate) fn exit_code(self) -> u8 {
+        match self {
             Verdict::Ready => 0,
             Verdict::Failed => 1,
             Verdict::Blocked => 3,
-        })
+        }
     }
 }
 

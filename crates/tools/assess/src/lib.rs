@@ -36,7 +36,7 @@ use std::time::Duration;
 
 use client::{Client, Credentials};
 use futures_util::future::LocalBoxFuture;
-use report::failure::{Failure, Outcome};
+use report::failure::{self, Failure, Outcome};
 use report::output;
 
 use self::assessment::Assessment;
@@ -68,7 +68,7 @@ pub fn assess<'a>(source: &'a str, options: &'a Options, as_json: bool) -> Local
         } else {
             output::line(print::text(&assessment))?
         };
-        Ok(assessment.verdict().exit_code())
+        failure::exit_with(assessment.verdict().exit_code())
     })
 }
 

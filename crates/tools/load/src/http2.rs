@@ -290,7 +290,7 @@ impl Connection {
     }
 
     fn on_settings(&mut self, payload: &[u8]) {
-        for setting in payload.chunks_exact(6) {
+        for setting in payload.as_chunks::<6>().0 {
             let value = u32::from_be_bytes([setting[2], setting[3], setting[4], setting[5]]);
             match u16::from_be_bytes([setting[0], setting[1]]) {
                 setting::MAX_CONCURRENT_STREAMS => self.peer.streams_max = value,

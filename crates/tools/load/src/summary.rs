@@ -1,13 +1,11 @@
 //! What a measurement says.
 
-use std::process::ExitCode;
-
 use serde_json::{Value, json};
 
 use super::processes::Usage;
 use super::requests::Measured;
 use super::{Settings, Workload};
-use report::failure::Outcome;
+use report::failure::{self, Outcome};
 use report::output::{self, size};
 use report::table::{Cell, Table};
 
@@ -21,7 +19,7 @@ pub fn print(args: &Settings, measured: &Measured, server: &Usage, client: &Usag
     } else {
         output::line(text_report(args, measured, server, client))?;
     }
-    Ok(if measured.errors == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    failure::verdict(measured.errors == 0)
 }
 
 fn operations_per_second(measured: &Measured) -> f64 {

@@ -111,7 +111,7 @@ impl<'a> Draft<'a> {
         for line in lines.iter().copied().filter(|line| line.arg(0) != "unix:") {
             let (allows, text) = (line.name == "allow", line.arg(0));
             if text == "all" {
-                denies_rest = Some(line).filter(|_| !allows);
+                denies_rest = if allows { None } else { Some(line) };
                 break;
             }
             let range = text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));

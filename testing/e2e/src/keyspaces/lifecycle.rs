@@ -101,8 +101,8 @@ fn a_deleted_keyspace_is_gone(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.althing(0).run("keyspace delete jobs")?;
     cluster.etcdctl("jobs", 0)?.is_refused("get key", "does not exist")?;
     cluster.restart(&[2])?;
-    for place in 0..3 {
-        let groups = cluster.nodes[place].data_dir.join("groups");
+    for node in &cluster.nodes[..3] {
+        let groups = node.data_dir.join("groups");
         eventually(|| {
             ensure!(std::fs::read_dir(&groups)?.count() == 1, "{} keeps a deleted group", groups.display());
             Ok(())

@@ -249,7 +249,7 @@ impl Load {
                 }
             }
         }
-        let last_revision = Some(last_revision).filter(|_| watch_findings.is_empty());
+        let last_revision = watch_findings.is_empty().then_some(last_revision);
         Ok(self.recorded(last_revision, watch_findings))
     }
 

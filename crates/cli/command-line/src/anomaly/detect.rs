@@ -3,7 +3,6 @@
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::Duration;
 
 use anomaly_core::{ALARM_SCORE, Detector, LEARNING_SAMPLES, Verdict};
@@ -116,7 +115,7 @@ fn print(export: &Export<'_>, has_expected: bool, as_json: bool) -> Outcome {
         });
         output::bytes(&if as_json { json_rows(export, rows) } else { csv_rows(export, rows, has_names)? })?;
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 struct Row<'a> {

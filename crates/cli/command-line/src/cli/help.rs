@@ -1,7 +1,5 @@
 //! The overview of commands by group, and each command's examples.
 
-use std::process::ExitCode;
-
 use clap::Command;
 
 use crate::failure::Outcome;
@@ -104,7 +102,7 @@ pub fn run(root: Command, words: &[String]) -> Outcome {
         root,
         ["althing"].into_iter().chain(words.iter().map(String::as_str)).chain(["--help"]),
     );
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 #[cfg(test)]

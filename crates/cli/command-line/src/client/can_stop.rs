@@ -1,6 +1,5 @@
 //! `althing members can-stop`: whether every keyspace keeps serving without one member.
 
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use admin::doctor::{Obstacle, StopScope, StopVerdict, judge_stop};
@@ -10,7 +9,7 @@ use client::members::{find_among, known_members};
 use report::escape::controls;
 use serde_json::json;
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{self, Failure, Outcome};
 use crate::output;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -77,5 +76,5 @@ fn print(client: &Client, name: &str, StopVerdict { obstacles, warnings }: &Stop
             output::line(controls(format_args!("  {keyspace}: {reason}")))?;
         }
     }
-    Ok(if obstacles.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    failure::verdict(obstacles.is_empty())
 }

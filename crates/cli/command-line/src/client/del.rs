@@ -45,7 +45,7 @@ pub async fn run(client: &Client, args: &DelArgs) -> Outcome {
     let keys = if response.deleted == 1 { "key" } else { "keys" };
     output::line(format_args!("deleted {} {keys}, revision {revision}", response.deleted))?;
     if response.prev_kvs.is_empty() {
-        return Ok(std::process::ExitCode::SUCCESS);
+        return Ok(());
     }
     output::line(show::pairs(&response.prev_kvs, false))
 }

@@ -1,6 +1,5 @@
 //! `althing elect NAME VALUE` campaigns and holds office until it is stopped; `althing elect NAME` prints who leads.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
@@ -67,7 +66,7 @@ async fn campaign(
     tokio::select! {
         biased;
         () = held.renewal.lost() => Err(lost(args)),
-        _ = &mut stop => Ok(ExitCode::SUCCESS),
+        _ = &mut stop => Ok(()),
         never = notice_break(client, &held) => match never {},
     }
 }

@@ -1,7 +1,5 @@
 //! `althing get KEY`: one key prints its bare value, so that scripts can use it; a range prints a table.
 
-use std::process::ExitCode;
-
 use clap::{Args, ValueEnum};
 
 use super::range::RangeArgs;
@@ -132,18 +130,15 @@ async fn run_eventual(target: &Target, args: &GetArgs) -> Outcome {
 fn print_range(args: &GetArgs, response: &pb::RangeResponse) -> Outcome {
     if response.kvs.is_empty() {
         eprintln!("no keys");
-        return Ok(ExitCode::SUCCESS);
+        return Ok(());
     }
     if args.print_value_only {
-        return response
-            .kvs
-            .iter()
-            .try_fold(ExitCode::SUCCESS, |_, kv| output::bytes(&[&kv.value[..], b"\n"].concat()));
+        return response.kvs.iter().try_for_each(|kv| output::bytes(&[&kv.value[..], b"\n"].concat()));
     }
     output::line(show::pairs(&response.kvs, args.keys_only))?;
     match show::remainder(response) {
         Some(remainder) => output::line(remainder),
-        None => Ok(ExitCode::SUCCESS),
+        None => Ok(()),
     }
 }
 

@@ -1,6 +1,5 @@
 //! `althing lease grant|keep-alive|show|list|revoke`
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Subcommand;
@@ -86,7 +85,7 @@ async fn keep(client: &Client, id: i64, once: bool) -> Outcome {
             false => output::line(format_args!("lease {} renewed for {ttl_seconds} s", lease_id(id)))?,
         };
         if once {
-            return Ok(ExitCode::SUCCESS);
+            return Ok(());
         }
         let pause = Duration::from_secs(u64::try_from(ttl_seconds).unwrap_or_default()) / 3;
         tokio::time::sleep(pause).await;
@@ -109,7 +108,7 @@ async fn show(client: &Client, id: i64) -> Outcome {
     for key in &found.keys {
         output::line(format_args!("  {}", readable(key)))?;
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 async fn list(client: &Client) -> Outcome {

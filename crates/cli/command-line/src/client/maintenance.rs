@@ -1,13 +1,12 @@
 //! `althing compact`, `defrag` and `alarm`: the steps that bring a full store back.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::show::confirm;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{self, Failure, Outcome};
 use crate::output::{self, size};
 use crate::table::Table;
 use client::Client;
@@ -74,7 +73,7 @@ pub async fn defrag(client: &Client, args: &DefragArgs) -> Outcome {
             }
         }
     }
-    let mut code = ExitCode::SUCCESS;
+    let mut are_all_done = true;
     for (endpoint, member) in targets {
         match defrag_member(&member).await {
             Ok((before, after)) => {
@@ -91,11 +90,12 @@ pub async fn defrag(client: &Client, args: &DefragArgs) -> Outcome {
                     output::json(&json!({ "endpoint": endpoint, "error": failure.what() }))?;
                 }
                 output::warning(format_args!("{endpoint} was not defragmented"));
-                code = failure.report();
+                failure.report();
+                are_all_done = false;
             }
         }
     }
-    Ok(code)
+    failure::verdict(are_all_done)
 }
 
 /// Returns the store's size before and after.

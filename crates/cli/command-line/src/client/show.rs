@@ -1,7 +1,6 @@
 //! How pairs and events look, to people and to machines.
 
 use std::fmt::Display;
-use std::process::ExitCode;
 
 use report::escape;
 use serde_json::{Value, json};
@@ -28,7 +27,7 @@ pub fn names(client: &Client, field: &str, names: &[String]) -> Outcome {
     if client.json {
         return output::json(&json!({ field: names }));
     }
-    names.iter().try_fold(ExitCode::SUCCESS, |_, name| output::line(escape::controls(name)))
+    names.iter().try_for_each(|name| output::line(escape::controls(name)))
 }
 
 /// A pair as JSON.

@@ -1,7 +1,6 @@
 //! `althing status`: how each endpoint is doing.
 
 use std::collections::BTreeMap;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -9,7 +8,7 @@ use keyspaces::LISTED_GROUPS_MAX;
 use serde_json::json;
 use types::ColdSort;
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{self, Failure, Outcome};
 use crate::output::{self, size};
 use crate::table::{Cell, Table};
 use api_types::groups::GroupStatus;
@@ -122,7 +121,7 @@ pub async fn run(client: &Client, args: &StatusArgs) -> Outcome {
             output::line(format_args!("\n{}", notes.join("\n")))?;
         }
     }
-    Ok(if all_well { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    failure::verdict(all_well)
 }
 
 async fn endpoints(client: &Client, args: &StatusArgs) -> Result<Vec<(String, Client)>, Failure> {

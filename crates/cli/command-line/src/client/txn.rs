@@ -50,7 +50,7 @@ pub async fn run(client: &Client, args: &TxnArgs) -> Outcome {
         false => format!("{}, revision {revision}", bad("the conditions did not hold")),
     })?;
     answers.map(as_text).try_for_each(|text| output::line(text).map(drop))?;
-    Ok(std::process::ExitCode::SUCCESS)
+    Ok(())
 }
 
 fn as_json(answer: &Response) -> Value {

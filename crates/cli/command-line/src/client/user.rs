@@ -1,7 +1,5 @@
 //! `althing user add|delete|get|list|passwd|grant-role|revoke-role`, with etcdctl's arguments.
 
-use std::process::ExitCode;
-
 use clap::{Args, Subcommand};
 use http::Method;
 use serde_json::{Value, json};
@@ -223,7 +221,7 @@ async fn get(client: &Client, name: &str, detail: bool) -> Outcome {
         }
     };
     if client.json || permissions.is_empty() {
-        return Ok(ExitCode::SUCCESS);
+        return Ok(());
     }
     output::line(role::table(&permissions))
 }

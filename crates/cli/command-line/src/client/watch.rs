@@ -1,7 +1,6 @@
 //! `althing watch KEY`: prints changes as they happen. When an endpoint fails the watch goes on at the next, from
 //! the revision after the last one printed: nothing is missed and nothing printed twice.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
@@ -50,7 +49,7 @@ pub async fn run(client: &Client, args: &WatchArgs) -> Outcome {
     let mut channel = client.live_channel().await?;
     loop {
         let Err(end) = follow(client, args, channel.clone(), &mut next_revision).await else {
-            return Ok(ExitCode::SUCCESS);
+            return Ok(());
         };
         match end {
             End::Failed(failure) => return Err(failure),
@@ -129,7 +128,7 @@ fn cancelled(answer: &pb::WatchResponse) -> Failure {
 }
 
 fn print(client: &Client, event: &mvccpb::Event) -> Outcome {
-    let Some(kv) = &event.kv else { return Ok(ExitCode::SUCCESS) };
+    let Some(kv) = &event.kv else { return Ok(()) };
     let deleted = event.r#type() == mvccpb::event::EventType::Delete;
     if client.json {
         let kind = if deleted { "delete" } else { "put" };

@@ -1,7 +1,5 @@
 //! `althing get`, `put` and `del` in an eventual keyspace.
 
-use std::process::ExitCode;
-
 use api_types::eventual::{Blob, Contents, Entry, Written};
 use bytes::Bytes;
 use report::escape::shell_word;
@@ -50,7 +48,7 @@ pub async fn get(target: &Target, key: &str, is_local: bool, shown: Shown) -> Ou
                 output::line(line)?;
             }
             advise(target, &entry);
-            Ok(ExitCode::SUCCESS)
+            Ok(())
         }
     }
 }
@@ -68,7 +66,7 @@ pub async fn list(target: &Target, prefix: &str, is_local: bool, shown: Shown, l
     }
     if entries.is_empty() {
         eprintln!("no keys");
-        return Ok(ExitCode::SUCCESS);
+        return Ok(());
     }
     match shown {
         Shown::Keys => {
@@ -79,7 +77,7 @@ pub async fn list(target: &Target, prefix: &str, is_local: bool, shown: Shown, l
     if entries.len() < count {
         output::line(output::faint(format_args!("… {} of {count} keys", entries.len())))?;
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// Adds a value, which replaces those that `context` has seen.
@@ -106,7 +104,7 @@ fn confirm(target: &Target, written: &Written, text: &str) -> Outcome {
     }
     output::line(text)?;
     written.entry.iter().for_each(|entry| advise(target, entry));
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 fn print_count(target: &Target, count: usize) -> Outcome {

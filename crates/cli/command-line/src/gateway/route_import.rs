@@ -75,7 +75,7 @@ pub(super) fn run(args: &ImportArgs, is_json: bool) -> Outcome {
                 import.routes.len()
             );
         }
-        if is_usable { output::line(text) } else { Ok(std::process::ExitCode::SUCCESS) }
+        if is_usable { output::line(text) } else { Ok(()) }
     };
     match refused {
         _ if is_usable => printed,

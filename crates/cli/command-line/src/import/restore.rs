@@ -1,7 +1,6 @@
 //! `althing snapshot restore`: a file or backup as `althing import` takes it, or a moment of a destination.
 
 use std::path::Path;
-use std::process::ExitCode;
 
 use backup_files::bundle::Bundle;
 use backup_files::directory::is_backup;
@@ -107,11 +106,8 @@ pub async fn run(
         let advice = "--replace first saves what the keyspace holds now: add --encryption-key-file FILE";
         refuse_plaintext(client, keys.as_ref(), advice).await?;
     }
-    if when == When::Newest
-        && !import.follow
-        && let Some(exit_code) = restore_named(client, source, &place, &options).await?
-    {
-        return Ok(exit_code);
+    if when == When::Newest && !import.follow && restore_named(client, source, &place, &options).await? {
+        return Ok(());
     }
     if !drill && when == When::Newest && !needs_keyspace && !is_destination(client, source).await? {
         if client.is_operator() {
@@ -151,13 +147,13 @@ pub async fn run(
     }
 }
 
-/// Restores a source that is one backup. `None` if it is a destination, or if it is loaded as `althing import` loads it.
+/// Restores a source that is one backup. `false` if it is a destination, or if it is loaded as `althing import` loads it.
 async fn restore_named(
     client: &Client,
     source: &str,
     place: &Place,
     options: &Options,
-) -> Result<Option<ExitCode>, Failure> {
+) -> Result<bool, Failure> {
     let (path, keys, keyspace) = (Path::new(source), options.keys.as_ref(), client.keyspace());
     let copy = match Bundle::open(path, keys)? {
         // With only `default` it is a snapshot like any other, which may go into a keyspace of any name.
@@ -181,9 +177,9 @@ async fn restore_named(
         }
         None if is_directory => restore_directory(client, &chosen, options).await,
         None if is_snapshot()? => migrate::restore_snapshot(client, path, options).await,
-        _ => return Ok(None),
+        _ => return Ok(false),
     };
-    restored.map(Some)
+    restored.map(|()| true)
 }
 
 /// Whether `source` holds timelines or backups, or is a timeline.

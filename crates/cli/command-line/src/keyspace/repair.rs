@@ -1,6 +1,5 @@
 //! `althing keyspace repair`.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use api_types::backup::repair::{PATH, RepairReport, RepairRequest, ShardReport};
@@ -45,7 +44,7 @@ pub(super) async fn run(
         output::line(report.shards.iter().map(describe).collect::<Vec<_>>().join("\n"))?;
     }
     if report.shards.iter().all(|shard| shard.repaired_from.is_some()) {
-        return Ok(ExitCode::SUCCESS);
+        return Ok(());
     }
     let only = shard.map(|shard| format!(" --shard {shard}")).unwrap_or_default();
     Err(match i_accept_data_loss {

@@ -2,7 +2,6 @@
 
 mod waterfall;
 
-use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
 use clap::builder::PossibleValuesParser;
@@ -154,7 +153,7 @@ async fn list(client: &Client, args: &Filter) -> Outcome {
     }
     // Not on standard output, where scripts expect only the table.
     eprintln!("{}", describe_reach(list.reach, is_search && args.reason.is_none()));
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 fn describe_reach(reach: Reach, has_recent: bool) -> String {

@@ -1,6 +1,5 @@
 //! Sends a transaction's requests, and reports how it ended.
 
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use api_types::transaction::{BranchViewState, OperationResults, TransactionView};
@@ -203,7 +202,7 @@ fn print_results(operations: &[Operation], answer: &OperationResults) -> Outcome
             output::line(escape::controls(key + &shown))?;
         }
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// A string without quotes, and anything else as JSON.

@@ -19,7 +19,6 @@ mod ssh;
 mod trust;
 
 use std::path::Path;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use report::escape::controls;
@@ -72,7 +71,7 @@ pub fn run(options: &Options<'_>, cluster: &dyn Cluster) -> Outcome {
         guards::check(&source, &plans, cluster, options.restart.is_some())?;
     }
     if options.is_dry_run {
-        return Ok(ExitCode::SUCCESS);
+        return Ok(());
     }
     plans.iter().try_for_each(|plan| source.machine(&plan.name).check(plan))?;
     for (index, plan) in plans.iter().enumerate() {
@@ -82,7 +81,7 @@ pub fn run(options: &Options<'_>, cluster: &dyn Cluster) -> Outcome {
                 .for_each(|left| output::warning(format_args!("{} was not deployed", left.name)));
         })?;
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 fn chosen<'a>(source: &'a Source, names: &[String]) -> Result<Vec<&'a Member>, Failure> {

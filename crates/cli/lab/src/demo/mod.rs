@@ -23,9 +23,7 @@ mod terms;
 mod tests;
 mod verdict;
 
-use std::process::ExitCode;
-
-use report::failure::{Failure, Outcome};
+use report::failure::{self, Failure, Outcome};
 use report::output;
 use sim_cli::traced::Subject;
 
@@ -81,7 +79,7 @@ impl Topic {
     pub fn show(self, seed: Option<u64>) -> Outcome {
         let demo = self.play(seed)?;
         output::line(demo.text)?;
-        Ok(if demo.is_as_expected { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        failure::verdict(demo.is_as_expected)
     }
 
     fn play(self, seed: Option<u64>) -> Result<Demo, Failure> {

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use event_schema::Recorder;
 use indicatif::ProgressBar;
 use report::campaign::{Begun, Campaign, Cases, Failed, Kind, Operations};
-use report::failure::{Failure, Outcome};
+use report::failure::{self, Failure, Outcome};
 use report::output::{self, bad, progress_bar};
 use sim_algorithms::{Options, Report, Statistics};
 use types::ColdSort;
@@ -56,8 +55,8 @@ pub fn run(search: &Search<Options>) -> Outcome {
     }
     match found.failures.first() {
         Some(first) => report_failures(search, &found, first.seed),
-        None if stop.load(Ordering::Relaxed) => Ok(ExitCode::from(interrupt::CODE)),
-        None => Ok(ExitCode::SUCCESS),
+        None if stop.load(Ordering::Relaxed) => failure::exit_with(interrupt::CODE),
+        None => Ok(()),
     }
 }
 

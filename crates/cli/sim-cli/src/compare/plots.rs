@@ -34,7 +34,7 @@ pub fn write(compared: &Compared, dir: &Path, json: bool) -> Outcome {
             output::line(path.display())?;
         }
     }
-    Ok(std::process::ExitCode::SUCCESS)
+    Ok(())
 }
 
 fn series<T>(compared: &Compared, values: impl Fn(&Figures) -> Vec<T>) -> Vec<Series<T>> {

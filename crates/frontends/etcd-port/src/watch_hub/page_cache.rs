@@ -21,9 +21,6 @@ const WANTED_BYTES: u64 = 48 << 20;
 /// The index keeps this much when no watcher lags, for the server's own watches.
 const INDEX_BYTES_MIN: u64 = 1 << 20;
 
-/// How many pages that may be: a hint for the cache.
-const KEPT_PAGES: usize = 1024;
-
 /// Where more revisions than this are left, a page that does not begin at a multiple of it ends before the next one: streams that began
 /// at different revisions fall into step.
 const STEP: Revision = 256;
@@ -98,7 +95,7 @@ impl Weighter<PageKey, Arc<Page>> for PageWeight {
 impl PageCache {
     /// So many pages are read at a time. `resize_index` is told how much memory the store's index of history may take.
     pub(crate) fn new(readers: usize, resize_index: impl Fn(usize) + Send + Sync + 'static) -> PageCache {
-        let kept = Arc::new(Mutex::new(Cache::with_weighter(KEPT_PAGES, 0, PageWeight)));
+        let kept = Arc::new(Mutex::new(Cache::with_weighter(0, PageWeight)));
         let memory = Memory { kept, resize_index: Arc::new(resize_index) };
         PageCache {
             readers: Semaphore::new(readers),

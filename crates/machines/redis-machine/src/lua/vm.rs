@@ -346,15 +346,15 @@ fn call_host(
     protocol: Option<u8>,
 ) -> mlua::Result<(Value, bool)> {
     let refuse = |message: &str| Ok((wrapped(lua, "err", message)?, true));
-    let (mut buffer, mut spans) = (SmallVec::<[u8; 256]>::new(), SmallVec::<[_; 16]>::new());
+    let (mut buffer, mut spans) = (SmallVec::<u8, 256>::new(), SmallVec::<_, 16>::new());
     // The arguments are paid for together, before anything else happens. That ends a script exactly where paying for each would.
     let mut fuel = 0;
     for index in 1..=count {
         let start = buffer.len();
         match args.raw_get(index)? {
-            Value::String(text) => buffer.extend_from_slice(&text.as_bytes()),
+            Value::String(text) => buffer.extend_from_slice_copy(&text.as_bytes()),
             other => match to_argument(&other, with_run(lua, |run| Notation::of(run.version))?) {
-                Some(number) => buffer.extend_from_slice(&number),
+                Some(number) => buffer.extend_from_slice_copy(&number),
                 None => {
                     if fuel > 0 {
                         charge(lua, fuel)?;
@@ -370,7 +370,7 @@ fn call_host(
         }
         spans.push(start..buffer.len());
     }
-    let args: SmallVec<[&[u8]; 16]> = spans.iter().map(|span| &buffer[span.clone()]).collect();
+    let args: SmallVec<&[u8], 16> = spans.iter().map(|span| &buffer[span.clone()]).collect();
     if args.is_empty() {
         return refuse("ERR Please specify at least one argument for this redis lib call");
     }

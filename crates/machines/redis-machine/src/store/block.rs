@@ -118,8 +118,8 @@ impl<L: Layout> Block<L> {
         let mut bytes = Buffer::with_capacity(Self::HEADER_LEN + tally.encoded as usize);
         let [strings, heap, counter] = [tally.bytes as u16, tally.heap as u16, counter].map(u16::to_le_bytes);
         let header = [tally.len as u8, strings[0], strings[1], heap[0], heap[1], counter[0], counter[1]];
-        bytes.extend_from_slice(&header[..Self::HEADER_LEN]);
-        parts.iter().for_each(|part| bytes.extend_from_slice(part));
+        bytes.extend_from_slice_copy(&header[..Self::HEADER_LEN]);
+        parts.iter().for_each(|part| bytes.extend_from_slice_copy(part));
         Block(bytes[..].into(), PhantomData)
     }
 
@@ -284,8 +284,8 @@ impl<L: Layout> Block<L> {
         for splice in splices {
             let from =
                 if splice.rank == first + self.len() { &[] } else { skip::<L>(rest, splice.rank - next) };
-            new.extend_from_slice(&rest[..rest.len() - from.len()]);
-            new.extend_from_slice(rows_of(splice));
+            new.extend_from_slice_copy(&rest[..rest.len() - from.len()]);
+            new.extend_from_slice_copy(rows_of(splice));
             (rest, next, tally) = (from, splice.rank, tally + splice.tally);
             if splice.replaces {
                 (next, tally) = (next + 1, tally - take_tally::<L>(&mut rest));
@@ -295,7 +295,7 @@ impl<L: Layout> Block<L> {
             *self = Block::of(&[&new, rest], tally, self.counter());
             return Vec::new();
         }
-        new.extend_from_slice(rest);
+        new.extend_from_slice_copy(rest);
         let mut blocks = Block::cut(&new, tally.len);
         *self = blocks.remove(0);
         blocks
@@ -306,7 +306,7 @@ impl<L: Layout> Block<L> {
         let (mut rest, mut next, mut kept, mut tally) = (self.data(), 0, Buffer::new(), self.tally());
         for rank in ranks {
             let from = skip::<L>(rest, rank - next);
-            kept.extend_from_slice(&rest[..rest.len() - from.len()]);
+            kept.extend_from_slice_copy(&rest[..rest.len() - from.len()]);
             (rest, next) = (from, rank + 1);
             tally = tally - take_tally::<L>(&mut rest);
         }

@@ -17,7 +17,7 @@ use crate::number::parse_i64;
 const DIGITS_MAX: usize = 18;
 
 /// Where a block is assembled.
-pub(super) type Buffer = SmallVec<[u8; 1024]>;
+pub(super) type Buffer = SmallVec<u8, 1024>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cell<'a> {
@@ -100,7 +100,7 @@ impl<'a> Cell<'a> {
         }
         out.push(head as u8);
         if let Cell::Bytes(bytes) = self {
-            out.extend_from_slice(bytes);
+            out.extend_from_slice_copy(bytes);
         }
     }
 

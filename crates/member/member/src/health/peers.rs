@@ -109,7 +109,8 @@ fn answer(keyspaces: &Keyspaces) -> Answer {
 
 async fn run(context: Context) {
     let mut clock = ClockWatch::start();
-    for round in 0.. {
+    let mut first_rounds_left = FIRST_ROUNDS;
+    loop {
         if is_silent(&context) {
             stay_silent(&context).await;
             clock = ClockWatch::start();
@@ -121,7 +122,8 @@ async fn run(context: Context) {
         let clocks = ask_all(&context, &others, &voters, &mut clock).await;
         let conditions = clock.compare(&context, &clocks);
         context.health.state().of_clock = conditions;
-        let interval = if round < FIRST_ROUNDS { FIRST_INTERVAL } else { INTERVAL };
+        let interval = if first_rounds_left > 0 { FIRST_INTERVAL } else { INTERVAL };
+        first_rounds_left = first_rounds_left.saturating_sub(1);
         tokio::time::sleep(if is_unheard() { UNHEARD_INTERVAL } else { interval }).await;
     }
 }

@@ -26,9 +26,6 @@ pub(super) const CACHE_BYTES: u64 = 40 << 20;
 /// What a row takes besides its key and value, about.
 const ROW_BYTES: u64 = 128;
 
-/// Rows that the cache is made for at first; it grows.
-const ROWS_AT_FIRST: usize = 1024;
-
 /// Rows of missing keys are dropped once they are this many, and half of all. Ever new names would otherwise fill the cache with them.
 const MISSING_ROWS_MAX: usize = 2048;
 
@@ -141,7 +138,7 @@ impl State {
 
 impl Default for RowCache {
     fn default() -> RowCache {
-        let rows = Cache::with_weighter(ROWS_AT_FIRST, CACHE_BYTES, RowWeight);
+        let rows = Cache::with_weighter(CACHE_BYTES, RowWeight);
         RowCache {
             state: Mutex::new(State { version: 0, rows, spaces: BTreeSet::new(), uses: 0, missing: 0 }),
         }
@@ -225,7 +222,7 @@ impl RowCache {
     pub(super) fn resize(&self, bytes: u64) {
         let mut state = self.lock();
         if bytes == 0 && state.rows.capacity() > 0 {
-            let rows = std::mem::replace(&mut state.rows, Cache::with_weighter(ROWS_AT_FIRST, 0, RowWeight));
+            let rows = std::mem::replace(&mut state.rows, Cache::with_weighter(0, RowWeight));
             drop((state, rows)); // the lock first
         } else if bytes != state.rows.capacity() {
             state.rows.set_capacity(bytes);

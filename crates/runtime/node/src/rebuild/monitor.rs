@@ -56,7 +56,7 @@ struct ScrubTurn;
 impl ScrubTurn {
     fn take() -> Option<ScrubTurn> {
         let add = |running| (running < SCRUBS_MAX).then_some(running + 1);
-        SCRUBS.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok().map(|_| ScrubTurn)
+        SCRUBS.try_update(Ordering::Relaxed, Ordering::Relaxed, add).ok().map(|_| ScrubTurn)
     }
 }
 

@@ -68,7 +68,7 @@ impl Proxies {
         }
         let matcher =
             Matcher::builder().https(value("HTTPS_PROXY")).http(value("HTTP_PROXY")).all(value("ALL_PROXY"));
-        Proxies::of(matcher.build(), &value("NO_PROXY"))
+        Proxies::of(matcher.build_lossy(), &value("NO_PROXY"))
     }
 
     /// One for each of those variables that is ignored, because it is malformed.
@@ -87,7 +87,7 @@ impl Proxies {
     /// # Errors
     /// The URL is malformed.
     pub fn new(url: &str, exceptions: &str) -> Result<Proxies, NoProxyError> {
-        Proxies::of(Matcher::builder().all(url).build(), exceptions)
+        Proxies::of(Matcher::builder().all(url).build_lossy(), exceptions)
     }
 
     /// The matcher silently drops a malformed URL, so it is asked about a host that no exception names.
@@ -113,7 +113,7 @@ impl Exception {
             .and_then(|(host, port)| Some((host, Some(port.parse::<u16>().ok()?))));
         let (host, port) = with_port.unwrap_or((entry, None));
         let host = unbracketed(host.strip_prefix("*.").unwrap_or(host));
-        Exception { other_hosts: Matcher::builder().all(ANY_URL).no(host).build(), port }
+        Exception { other_hosts: Matcher::builder().all(ANY_URL).no(host).build_lossy(), port }
     }
 }
 

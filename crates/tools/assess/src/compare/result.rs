@@ -1,8 +1,6 @@
 //! The result of a comparison, as text and as JSON.
 
-use std::process::ExitCode;
-
-use report::failure::Outcome;
+use report::failure::{self, Outcome};
 use report::output;
 use serde_json::{Value, json};
 
@@ -67,7 +65,7 @@ impl Comparison {
         } else {
             output::line(self.text(system, address))?;
         }
-        Ok(ExitCode::from(self.verdict() as u8))
+        failure::exit_with(self.verdict() as u8)
     }
 
     fn text(&self, system: &str, address: &str) -> String {

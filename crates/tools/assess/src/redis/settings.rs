@@ -37,7 +37,7 @@ pub(super) async fn examine(
 ) -> Result<Taken, Failure> {
     let reply = node.connection.call("CONFIG GET *").await?;
     let mut given: BTreeMap<_, _> =
-        reply.items().chunks_exact(2).map(|pair| (pair[0].text(), pair[1].text())).collect();
+        reply.items().as_chunks::<2>().0.iter().map(|pair| (pair[0].text(), pair[1].text())).collect();
     if let Some(why) = reply.refusal("CONFIG GET") {
         assessment.not_seen_for_plan(format_args!("settings, such as notify-keyspace-events: {why}"));
         for name in ["maxmemory", "maxmemory-policy"] {

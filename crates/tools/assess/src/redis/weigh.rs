@@ -171,7 +171,8 @@ impl Scale {
     fn write(&mut self, key: &Key, mut commands: Vec<Vec<&[u8]>>) -> Option<u64> {
         let expire = key.expires.then(|| vec![&b"pexpire"[..], &key.name, LIFETIME_MS]);
         let is_written = commands.drain(..).chain(expire).all(|command| self.rehearsal.run(&command).is_ok());
-        Some(self.rehearsal.weigh_and_clear()).filter(|_| is_written)
+        let bytes = self.rehearsal.weigh_and_clear();
+        is_written.then_some(bytes)
     }
 
     /// A key that has changed or gone meanwhile is no refusal.
@@ -210,12 +211,17 @@ fn writes<'a>(key: &'a Key, reply: &'a Reply) -> Vec<Vec<&'a [u8]>> {
         "set" => scanned.iter().map(|it| vec![&b"sadd"[..], name, it.bytes()]).collect(),
         "zset" => reply
             .items()
-            .chunks_exact(2)
+            .as_chunks::<2>()
+            .0
+            .iter()
             .map(|it| vec![&b"zadd"[..], name, it[1].bytes(), it[0].bytes()])
             .collect(),
-        "hash" => {
-            scanned.chunks_exact(2).map(|it| vec![&b"hset"[..], name, it[0].bytes(), it[1].bytes()]).collect()
-        }
+        "hash" => scanned
+            .as_chunks::<2>()
+            .0
+            .iter()
+            .map(|it| vec![&b"hset"[..], name, it[0].bytes(), it[1].bytes()])
+            .collect(),
         _ => reply.items().iter().filter_map(add_entry).collect(),
     }
 }

@@ -112,16 +112,16 @@ impl Summary {
 
     fn report(&self, client: &Client, address: &str) -> Outcome {
         let Summary { keys, nodes, instances, checks, warnings, refused } = self;
-        let printed = if client.json {
-            output::json(&json!(self))?
+        if client.json {
+            output::json(&json!(self))?;
         } else {
             warnings.iter().chain(refused).for_each(output::warning);
             output::line(format_args!(
                 "imported from Consul at {address}: keys {keys}, nodes {nodes}, instances {instances}, checks {checks}"
-            ))?
-        };
+            ))?;
+        }
         if refused.is_empty() {
-            Ok(printed)
+            Ok(())
         } else {
             Err(Failure::new(format_args!(
                 "the import is incomplete: the registry refused {} of the items",

@@ -29,7 +29,6 @@ mod whole_cluster;
 
 use std::collections::HashSet;
 use std::path::Path;
-use std::process::ExitCode;
 
 use api_types::backup::manifest::Entry;
 use backup_files::file::replace;
@@ -209,7 +208,7 @@ pub async fn import(client: &Client, source: &str, options: &ImportOptions) -> O
     summary::report(client, "imported", &summary, None)?;
     match has_auth && target.takes_users() && !client.json {
         true => output::line("authentication is on, as in the source: use --user NAME:PASSWORD from now on"),
-        false => Ok(ExitCode::SUCCESS),
+        false => Ok(()),
     }
 }
 

@@ -1,7 +1,5 @@
 //! Prints what a snapshot or an import amounts to.
 
-use std::process::ExitCode;
-
 use serde_json::json;
 
 use super::snapshot::Summary;
@@ -35,7 +33,7 @@ pub(super) fn report(client: &Client, what: &str, summary: &Summary, keyspace: O
         "{what}: {changes} changes up to revision {revision}, {leases} leases, {roles} roles and {users} users"
     ))?;
     match is_verified {
-        true => Ok(ExitCode::SUCCESS),
+        true => Ok(()),
         false => output::line(
             "unverified: the file has no digest (a copy of member/snap/db, or a truncated backup), so damage to its values \
              cannot be detected",

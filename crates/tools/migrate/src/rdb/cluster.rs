@@ -20,7 +20,8 @@ pub struct SlotOwner {
 impl SlotOwner {
     /// A server outside a cluster.
     pub fn alone(endpoint: &Endpoint) -> SlotOwner {
-        let slots = vec![0..=redis_machine::SLOTS - 1];
+        let all_slots = 0..=redis_machine::SLOTS - 1;
+        let slots = vec![all_slots];
         SlotOwner { endpoint: endpoint.clone(), slots, is_moving_slots: false, is_asked: true }
     }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::process::ExitCode;
 
 use backup_files::file::magic;
 use encryption::Keyring;
@@ -89,6 +88,6 @@ impl Totals {
         if !is_verified {
             output::line("unverified: the file has no checksum, so damage to its values cannot be detected")?;
         }
-        Ok(ExitCode::SUCCESS)
+        Ok(())
     }
 }

@@ -98,9 +98,9 @@ fn password(session: i64) -> Password {
     const INCREMENT: u64 = 11;
     let mut state = (session ^ PASSWORD_SALT).cast_unsigned() ^ MULTIPLIER;
     let mut password = Password::default();
-    for bytes in password.chunks_exact_mut(size_of::<u32>()) {
+    for bytes in password.as_chunks_mut().0 {
         state = state.wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT);
-        bytes.copy_from_slice(&((state >> 16) as u32).to_le_bytes());
+        *bytes = ((state >> 16) as u32).to_le_bytes();
     }
     password
 }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use crate::error::ReadError;
 use crate::{numbers, timestamps};
 
-const DELIMITERS: [u8; 4] = [b'\t', b';', b'|', b','];
+const DELIMITERS: [u8; 4] = *b"\t;|,";
 /// The first row of data must be among this many rows.
 const PREAMBLE_ROWS_MAX: usize = 50;
 /// The timestamp must be among this many columns.

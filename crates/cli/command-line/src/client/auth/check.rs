@@ -1,7 +1,5 @@
 //! `althing auth check`: whether a user may do something, and by which permission.
 
-use std::process::ExitCode;
-
 use clap::{Args, ValueEnum};
 use client::Client;
 use client::proto::pb;
@@ -14,7 +12,7 @@ use crate::client::range::RangeArgs;
 use crate::client::role::grants::{self, ScopeArgs};
 use crate::client::show::confirm;
 use crate::client::{role, user};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{self, Failure, Outcome};
 use crate::output;
 
 /// `althing auth check`.
@@ -73,7 +71,7 @@ pub async fn run(client: &Client, args: &CheckArgs) -> Outcome {
     if !client.json && !rules.is_empty() {
         output::line(role::table(&rules))?;
     }
-    Ok(if is_allowed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    failure::verdict(is_allowed)
 }
 
 /// `None` for a user with the role `root`.

@@ -89,14 +89,12 @@ impl LockRequest<'_> {
         });
         let held =
             Held { name, key: member.key.clone(), revision: member.fence, lease: member.lease.0, renewal };
-        let code = holder::hold(&self.client, &held, job, stop).await?;
+        holder::hold(&self.client, &held, job, stop).await?;
         // It may have been broken since the last renewal.
-        if code == std::process::ExitCode::SUCCESS
-            && let Ok(None) = renew(&self.client, Schedule::CLEANUP, &renew_request(name, &member)).await
-        {
+        if let Ok(None) = renew(&self.client, Schedule::CLEANUP, &renew_request(name, &member)).await {
             return Err(lost(name));
         }
-        Ok(code)
+        Ok(())
     }
 
     async fn acquire(&mut self) -> Result<Answer<Standing>, Failure> {

@@ -1,7 +1,5 @@
 //! The plain lock, which works on any etcd.
 
-use std::process::ExitCode;
-
 use lock_service::Claim;
 use process_kit::shutdown_requested;
 use tokio::process::Command;
@@ -38,10 +36,10 @@ async fn hold(
         never = owner::explain_wait(client.current(), &args.name) => match never {},
         why = &mut stop => return Err(Failure::new(format_args!("{why} while waiting for {}", args.name))),
     };
-    let code = tokio::select! {
+    tokio::select! {
         outcome = holder::hold(client, &held, job, stop) => outcome?,
         never = notice_break(client, &held) => match never {},
     };
     // It may have been broken since the last look.
-    if code == ExitCode::SUCCESS && is_broken(client, &held).await { Err(lost(&args.name)) } else { Ok(code) }
+    if is_broken(client, &held).await { Err(lost(&args.name)) } else { Ok(()) }
 }

@@ -5,7 +5,7 @@
 //!     │ lease nearly lost: SIGTERM; lost: SIGKILL
 //! ```
 
-use std::process::{ExitCode, ExitStatus};
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -16,7 +16,7 @@ use tokio::process::Command;
 
 use super::hedging::HedgedClient;
 use crate::client::show::{confirm, lease_id};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{self, Failure, Outcome};
 use crate::output;
 use client::session::Renewal;
 
@@ -53,7 +53,7 @@ pub async fn hold(
         format_args!("holding {name}, fencing token {revision}; Ctrl-C releases it"),
     )?;
     tokio::select! {
-        _ = stop => Ok(ExitCode::SUCCESS),
+        _ = stop => Ok(()),
         () = held.renewal.lost() => Err(lost(name)),
     }
 }
@@ -103,16 +103,16 @@ async fn supervise(mut job: Job, Held { name, renewal, .. }: &Held<'_>) -> Outco
     tokio::time::timeout(CLEANUP_TIMEOUT, job.ended()).await.ok();
     match status {
         Ok(status) if status.success() && is_cut_short => Err(lost(name)),
-        Ok(status) => Ok(passed_on(status)),
+        Ok(status) => passed_on(status),
         Err(error) => Err(Failure::new(format_args!("cannot wait for the command: {error}"))),
     }
 }
 
 /// The command's own exit code; 128 + N if signal N ended it, as shells do.
-fn passed_on(status: ExitStatus) -> ExitCode {
+fn passed_on(status: ExitStatus) -> Outcome {
     use std::os::unix::process::ExitStatusExt;
     let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default());
-    ExitCode::from(u8::try_from(code).unwrap_or(u8::MAX))
+    failure::exit_with(u8::try_from(code).unwrap_or(u8::MAX))
 }
 
 pub fn lost(name: &str) -> Failure {

@@ -1,7 +1,5 @@
 //! `althing locks`: who holds and who waits; `althing locks break`.
 
-use std::process::ExitCode;
-
 use api_types::DEFAULT_KEYSPACE;
 use api_types::work::WorkListing;
 use clap::{Args, Subcommand};
@@ -106,7 +104,7 @@ async fn list(client: &Client, args: &Filter) -> Outcome {
         }
     }
     work::warn_of_gaps(&others);
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// Consul's locks, ZooKeeper's and those of other keyspaces, unless the command names a keyspace.

@@ -193,10 +193,11 @@ pub async fn notice_break(client: &HedgedClient, held: &Held<'_>) -> Infallible 
     loop {
         sleep(held.renewal.interval()).await;
         if is_broken(client, held).await {
-            held.renewal.give_up();
-            return std::future::pending().await;
+            break;
         }
     }
+    held.renewal.give_up();
+    std::future::pending().await
 }
 
 /// Without an answer the lease's own deadline decides.

@@ -13,7 +13,6 @@
 mod plan;
 
 use std::collections::BTreeSet;
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use admin::doctor::{running_members, shortfall_of_member};
@@ -76,7 +75,7 @@ pub async fn run(client: &Client, args: &ReplaceArgs) -> Outcome {
     let lines: Vec<_> = steps.iter().map(|step| format!("plan: {}", controls(step))).collect();
     print(client, json!({ "plan": steps }), &lines.join("\n"))?;
     if args.dry_run {
-        return Ok(ExitCode::SUCCESS);
+        return Ok(());
     }
 
     let mut progress = Progress { started: Instant::now(), limit: args.wait, shown: String::new() };
@@ -94,7 +93,7 @@ pub async fn run(client: &Client, args: &ReplaceArgs) -> Outcome {
         print_start_command(client, id, &wanted, &present)?;
     }
     if args.no_wait {
-        return Ok(ExitCode::SUCCESS);
+        return Ok(());
     }
 
     loop {

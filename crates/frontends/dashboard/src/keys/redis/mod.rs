@@ -279,5 +279,5 @@ impl Item {
 
 /// The strings of an array, two by two.
 fn pairs(array: &Reply) -> impl Iterator<Item = (&[u8], &[u8])> {
-    array.items().chunks_exact(2).map(|pair| (pair[0].bytes(), pair[1].bytes()))
+    array.items().as_chunks::<2>().0.iter().map(|pair| (pair[0].bytes(), pair[1].bytes()))
 }

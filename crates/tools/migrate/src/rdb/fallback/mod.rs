@@ -16,14 +16,12 @@ mod sentinels;
 mod set;
 mod switch;
 
-use std::process::ExitCode;
-
 use api_types::rdb::{FALLBACK_CUT_OFF, cut_off_path};
 use client::Client;
 use client::api::unless_not_found;
 use futures_util::future::LocalBoxFuture;
 use redis_machine::fallback::{LinkState, Step};
-use report::failure::{Failure, Outcome};
+use report::failure::{self, Failure, Outcome};
 use report::output;
 use serde_json::json;
 
@@ -50,7 +48,7 @@ pub fn status(client: &Client) -> LocalBoxFuture<'_, Outcome> {
             } else {
                 output::line(format_args!("{}\n{}", condition.cause, condition.advice))?;
             }
-            return Ok(NOT_CURRENT.into());
+            return failure::exit_with(NOT_CURRENT);
         }
         let keyspace = Keyspace::open(client).await?;
         let (server, name) = (keyspace.registration()?, &keyspace.name);
@@ -68,7 +66,7 @@ pub fn status(client: &Client) -> LocalBoxFuture<'_, Outcome> {
                 server.address, server.version
             ))?;
         }
-        Ok(if is_current { ExitCode::SUCCESS } else { NOT_CURRENT.into() })
+        if is_current { Ok(()) } else { failure::exit_with(NOT_CURRENT) }
     })
 }
 

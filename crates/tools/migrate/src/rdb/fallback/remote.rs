@@ -71,7 +71,9 @@ impl Remote {
         Ok(Fields(
             self.call(command)
                 .await?
-                .chunks_exact(2)
+                .as_chunks::<2>()
+                .0
+                .iter()
                 .map(|pair| (pair[0].clone(), pair[1].clone()))
                 .collect(),
         ))

@@ -123,7 +123,7 @@ impl Sentinel {
         let mut remote = Remote::connect(endpoint).await?;
         let words = remote.call(&["SENTINEL", "SENTINELS", &master]).await?;
         let values = |name: &'static str| {
-            words.chunks_exact(2).filter(move |pair| pair[0] == name).map(|pair| &pair[1])
+            words.as_chunks::<2>().0.iter().filter(move |pair| pair[0] == name).map(|pair| &pair[1])
         };
         let peers = values("ip")
             .zip(values("port"))
