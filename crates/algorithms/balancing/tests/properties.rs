@@ -56,7 +56,8 @@ fn weighted_backends_keep_their_turns_while_another_comes_and_goes() {
                 *share += beside[index] + without[index];
             }
         }
-        assert!(shares.iter().max().unwrap() - shares.iter().min().unwrap() <= 3, "{weight}: {shares:?}");
+        // A turn costs more credit while the fourth is there, so the numbers of turns need not be equal.
+        assert!(4 * shares.iter().min().unwrap() >= 3 * shares.iter().max().unwrap(), "{weight}: {shares:?}");
     }
 }
 

@@ -202,12 +202,14 @@ impl Tier {
 
     /// Every backend gains its weight; the one with the most is chosen and pays the sum of the weights.
     fn smooth_weighted(&mut self, backends: &mut [Backend], choice: &Choice<'_>) -> Option<usize> {
-        // The backends keep their credit, or each probe of a dead one would restart the cycle. It is cut to one cycle, because credit
-        // that was earned beside a heavy backend would last for many without it.
+        // The backends keep their credit, or each probe of a dead one would restart the cycle. It is centred, so that a newcomer starts in
+        // the middle. It is cut to one cycle, because credit that was earned beside a heavy backend would last for many without it.
         if std::mem::take(&mut self.has_new_weight) {
             let cycle = self.available_weight as i64;
+            let sum: i64 = self.available.iter().map(|slot| backends[*slot].current_weight).sum();
+            let mean = sum.checked_div(self.available.len() as i64)?;
             for slot in &self.available {
-                backends[*slot].current_weight = backends[*slot].current_weight.clamp(-cycle, cycle);
+                backends[*slot].current_weight = (backends[*slot].current_weight - mean).clamp(-cycle, cycle);
             }
         }
         let (mut total, mut best) = (0, None);
