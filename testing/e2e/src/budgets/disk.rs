@@ -53,7 +53,7 @@ pub(super) fn one_nearly_full(althing: &Althing) -> anyhow::Result<()> {
     answers(&cluster, 0, "set a 1", "OK")?;
 
     fill(&disk, 6 << 20)?;
-    answers(&cluster, 1, "set b 1", FULL)?;
+    answers(&cluster, 1, "set b 1", "the disk of member n1 is nearly full")?;
     answers(&cluster, 1, "set b 2", "OK")?;
     cluster.redis("redis", 0)?.expect("set b 3", "OK")?;
     cluster.althing(0).run("put b 3")?;
