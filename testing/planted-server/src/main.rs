@@ -2,9 +2,8 @@
 
 use std::process::ExitCode;
 
-use allocator as _;
-
 fn main() -> ExitCode {
+    allocator::configure();
     if let Ok(bug) = std::env::var("ALTHING_PLANT") {
         sim_hooks::simulated::plant(&bug);
     }

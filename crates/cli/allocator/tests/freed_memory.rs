@@ -1,10 +1,7 @@
-//! The options of `src/options.c` are in force.
+//! What `allocator::configure` sets is in force.
 #![cfg(target_os = "linux")]
 
-use std::hint::black_box;
 use std::time::Duration;
-
-use allocator as _;
 
 fn resident_kib() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").expect("Linux has this file");
@@ -15,14 +12,14 @@ fn resident_kib() -> u64 {
 
 #[test]
 fn memory_that_another_thread_frees_returns_to_the_system_while_its_owner_is_idle() {
+    allocator::configure();
     let mut blocks = Vec::from_iter((0..200_000).map(|_| Some(Box::new([1_u8; 500]))));
     blocks.iter_mut().step_by(4).for_each(|block| *block = None);
     let full_kib = resident_kib();
     let free = move || {
         drop(blocks);
         (0..600).any(|_| {
-            // As `budget::memory::measure` does.
-            drop(black_box(Vec::<u8>::with_capacity(1 << 20)));
+            budget::memory::measure();
             std::thread::sleep(Duration::from_millis(100));
             resident_kib() < full_kib / 3
         })

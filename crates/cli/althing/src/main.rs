@@ -2,9 +2,9 @@
 
 use std::process::ExitCode;
 
-use allocator as _;
 use workspace_hack as _;
 
 fn main() -> ExitCode {
+    allocator::configure();
     command_line::main()
 }

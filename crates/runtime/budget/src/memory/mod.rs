@@ -14,6 +14,7 @@ mod reservations;
 mod resident;
 mod views;
 
+use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -40,6 +41,9 @@ const CACHES_SHRINK_PERCENT: u64 = 80;
 const VIEWS_STOP_PERCENT: u64 = 78;
 
 const UNLIMITED: u64 = u64::MAX;
+
+/// Not for each simulated process, because all share one allocator.
+static PURGE: OnceLock<fn()> = OnceLock::new();
 
 sim_hooks::process_local! {
     static LIMIT: AtomicU64 = AtomicU64::new(UNLIMITED);
@@ -69,7 +73,9 @@ pub fn set_limit(bytes: Option<u64>) {
 
 /// Measures the keyspaces and divides the pool again. Returns the allowances that are half used, for the other members to [`hear`].
 pub fn measure() -> Vec<Allowance> {
-    return_freed_memory();
+    if let Some(purge) = PURGE.get() {
+        purge();
+    }
     let limit = LIMIT.load(Relaxed);
     let resident = Resident::measure(limit);
     let (used, allowances) = accounts::divide(keyspace_bytes_max(limit), resident.for_allowances());
@@ -83,10 +89,9 @@ pub fn measure() -> Vec<Allowance> {
     allowances
 }
 
-/// mimalloc gives freed memory back to the system after a second, but only once it frees or fills another of its pages, which an idle
-/// process never does. A block of this size has a page of its own. It is never touched, so it takes no memory.
-fn return_freed_memory() {
-    drop(std::hint::black_box(Vec::<u8>::with_capacity(1 << 20)));
+/// Names the allocator's function that returns freed memory to the system. Each [`measure`] calls it first.
+pub fn set_purge(purge: fn()) {
+    PURGE.get_or_init(|| purge);
 }
 
 /// The limit of this process, if it has one.
