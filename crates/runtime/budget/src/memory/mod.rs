@@ -42,10 +42,8 @@ const VIEWS_STOP_PERCENT: u64 = 78;
 
 const UNLIMITED: u64 = u64::MAX;
 
-/// Not for each simulated process, because all share one allocator.
-static PURGE: OnceLock<fn()> = OnceLock::new();
-
 sim_hooks::process_local! {
+    static PURGE: OnceLock<fn()> = OnceLock::new();
     static LIMIT: AtomicU64 = AtomicU64::new(UNLIMITED);
 }
 
