@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::{Mutex, Semaphore};
 
-use crate::admission::Intake;
+use crate::admission::{Intake, Waits};
 
 /// The commands in one share. They take a few times as long as the system call that ends it.
 const SHARE: usize = 256;
@@ -20,6 +20,9 @@ const BYTES_PER_COMMAND: usize = 1 << 10;
 
 /// With this much input, a connection has a large request or a long pipeline.
 pub(crate) const LARGE_INPUT_BYTES: usize = 4 << 10;
+
+/// This much input has filled a read, so more of it may wait in the socket, with the client's close behind it.
+const FULL_INPUT_BYTES: usize = 16 << 10;
 
 /// Reading a large request costs about a quarter of running it. With fewer places, the connections of clients that have left pile up.
 const READING_AHEAD_MAX: usize = 4;
@@ -107,15 +110,16 @@ impl FairShare {
 
     /// The same for a request that may take a whole share. Few of those make a long queue, so the newest goes first while their clients
     /// give up. Dropping the future means that this client has.
-    pub(crate) async fn turn_of_large(&self) {
-        // While clients give up, only one large request at a time stands in the queue. Otherwise the crowd would wait there, in the
-        // order of arrival and ahead of every short request.
+    pub(crate) async fn turn_of_large(&self, input_bytes: usize) {
+        // Only one large request at a time stands in the queue. Otherwise the crowd would wait there, in the order of arrival and ahead of
+        // every short request. It would also be ahead of the reads that find a close behind a full input, so no departure would be seen.
+        let waits = if input_bytes >= FULL_INPUT_BYTES { Waits::Always } else { Waits::WhileClientsLeave };
         let mut has_had_turn = false;
         let turn = async {
             self.turn().await;
             has_had_turn = true;
         };
-        let ticket = self.account().large.enter_after(turn).await;
+        let ticket = self.account().large.enter_after(waits, turn).await;
         if !has_had_turn {
             self.turn().await;
         }
@@ -170,6 +174,27 @@ mod tests {
             FairShare::note_idle();
             assert!(!share.is_spent());
         }
+    }
+
+    #[sim_test::test]
+    async fn a_crowd_of_large_requests_does_not_hold_up_the_search_for_a_close() {
+        let (share, served) = (Arc::<FairShare>::default(), Arc::<AtomicUsize>::default());
+        share.spend(SHARE, 0);
+        let mut crowd = JoinSet::new();
+        for _ in 0..50 {
+            let (share, served) = (share.clone(), served.clone());
+            crowd.spawn(async move {
+                share.turn_of_large(FULL_INPUT_BYTES).await;
+                share.spend(SHARE, 0);
+                served.fetch_add(1, Ordering::Relaxed);
+            });
+        }
+        while served.load(Ordering::Relaxed) < 5 {
+            tokio::task::yield_now().await;
+        }
+        share.turn_to_read_ahead().await;
+        assert!(served.load(Ordering::Relaxed) < 10, "{served:?}");
+        crowd.join_all().await;
     }
 
     /// Fifty connections always have a pipeline ready. The first of them sends the neighbour its request.

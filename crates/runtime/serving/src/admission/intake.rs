@@ -30,13 +30,25 @@ struct State {
     holder: Option<Place>,
 }
 
+/// When a request waits for the turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Waits {
+    /// And only until it has outlasted those clients.
+    WhileClientsLeave,
+    /// For a request whose client cannot be seen to leave while a crowd of its kind is ahead of it.
+    Always,
+}
+
 /// Dropping it lets its request go on.
 #[derive(Debug)]
-struct Waiting(oneshot::Sender<()>);
+struct Waiting {
+    turn: oneshot::Sender<()>,
+    waits: Waits,
+}
 
 impl Waiter for Waiting {
     fn has_left(&self) -> bool {
-        self.0.is_closed()
+        self.turn.is_closed()
     }
 }
 
@@ -54,13 +66,13 @@ pub struct Ticket<'a> {
 impl Intake {
     /// Returns when a new request may begin. Cancel safe.
     pub async fn enter(&self) -> Ticket<'_> {
-        self.enter_after(tokio::task::yield_now()).await
+        self.enter_after(Waits::WhileClientsLeave, tokio::task::yield_now()).await
     }
 
     /// The same, but a request that needs a turn keeps it until `pause` has ended.
-    pub(crate) async fn enter_after(&self, pause: impl Future<Output = ()>) -> Ticket<'_> {
+    pub(crate) async fn enter_after(&self, waits: Waits, pause: impl Future<Output = ()>) -> Ticket<'_> {
         let since = self.clock.now();
-        let queued = lock(&self.state).arrive(since);
+        let queued = lock(&self.state).arrive(since, waits);
         let place = queued.as_ref().map(|(place, _)| *place);
         let ticket = Ticket { intake: self, since, place, is_finished: false };
         if let Some((place, turn)) = queued {
@@ -75,12 +87,12 @@ impl Intake {
 
 impl State {
     /// `None` if the request need not wait.
-    fn arrive(&mut self, now: Time) -> Option<(Place, oneshot::Receiver<()>)> {
-        if !self.queue.has_recent_departure(now) {
+    fn arrive(&mut self, now: Time, waits: Waits) -> Option<(Place, oneshot::Receiver<()>)> {
+        if waits == Waits::WhileClientsLeave && !self.queue.has_recent_departure(now) {
             return None;
         }
         let (sender, turn) = oneshot::channel();
-        let place = self.queue.push((), now, Waiting(sender));
+        let place = self.queue.push((), now, Waiting { turn: sender, waits });
         self.pass_turn(now);
         Some((place, turn))
     }
@@ -92,9 +104,9 @@ impl State {
     }
 
     fn pass_turn(&mut self, now: Time) {
-        while let Some((_, place)) = self.queue.pop(now, |_| self.holder.is_none()) {
+        while let Some((waiting, place)) = self.queue.pop(now, |_| self.holder.is_none()) {
             // Work for a client that waits is not wasted, so it needs no turn. Turns are rare if another port keeps the threads busy.
-            if !self.queue.has_outlasted(now, place.since) {
+            if waiting.waits == Waits::Always || !self.queue.has_outlasted(now, place.since) {
                 self.holder = Some(place);
             }
         }

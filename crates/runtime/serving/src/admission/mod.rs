@@ -12,6 +12,7 @@ mod prefixes;
 mod tenant;
 mod window;
 
+pub(crate) use intake::Waits;
 pub use intake::{Intake, Ticket};
 pub use limiter::{Limiter, Permit};
 pub use prefixes::{PrefixError, Prefixes};

@@ -202,7 +202,7 @@ impl WatchedSocket {
         }
         tokio::select! {
             biased;
-            () = Box::pin(share.turn_of_large()) => {}
+            () = Box::pin(share.turn_of_large(input.len())) => {}
             () = Box::pin(self.closed_during_turn(share, input)) => {}
         }
     }
