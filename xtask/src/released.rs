@@ -33,6 +33,8 @@ pub fn build(commit: &str) -> anyhow::Result<()> {
     let build_dir = target_dir().join("released/build");
     let mut cargo = Command::new(cargo_program());
     cargo.args(["build", "--locked", "--manifest-path"]).arg(source.path().join("Cargo.toml"));
+    // A release denies some lints, and a newer compiler finds more cases of them.
+    cargo.env("RUSTFLAGS", "--cap-lints=allow");
     // Only the latest is a baseline for speed. A development build compiles sooner.
     let built = if commit == LATEST {
         cargo.arg("--release");
