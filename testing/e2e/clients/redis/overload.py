@@ -4,6 +4,7 @@
 
 import asyncio
 import base64
+import signal
 import subprocess
 import sys
 import time
@@ -25,6 +26,9 @@ SHORT_SCRIPT_ROUNDS = 200_000
 # It outlasts its budget in the log, and holds the shard.
 LONG_SCRIPT_ROUNDS = 2_000_000
 LARGE_VALUE_BYTES = 500_000
+# A member that is stopped for this long at a time is slow, and notices no pause.
+STOP_SECONDS = 0.02
+LAG_SECONDS_MAX = 2
 HTTP_OK = b"HTTP/1.1 200"
 
 
@@ -97,11 +101,43 @@ async def measure(name: str, write: Request, read: Request) -> bool:
     return useful >= USEFUL_SHARE_MIN and recovery <= RECOVERY_SECONDS_MAX
 
 
+def script(port: int, rounds: int) -> Request:
+    text = f"eval \"local s = 0 for i = 1, {rounds} do s = s + i end return redis.call('incr', 'n')\" 0\r\n"
+    return Request(port, text.encode(), b":")
+
+
 async def scripts(name: str, port: int, rounds: int) -> bool:
-    script = f"eval \"local s = 0 for i = 1, {rounds} do s = s + i end return redis.call('incr', 'n')\" 0\r\n"
-    return await measure(
-        name, Request(port, script.encode(), b":"), Request(port, b"get n\r\n", b"$")
+    return await measure(name, script(port, rounds), Request(port, b"get n\r\n", b"$"))
+
+
+async def beside_scripts(busy: Member, slow: Member) -> bool:
+    """One member's clients send all the scripts that it can run, and another member has half of its speed."""
+
+    async def slow_down() -> None:
+        try:
+            while True:
+                for how in (signal.SIGSTOP, signal.SIGCONT):
+                    slow.process.send_signal(how)
+                    await asyncio.sleep(STOP_SECONDS)
+        finally:
+            slow.process.send_signal(signal.SIGCONT)
+
+    brake = asyncio.create_task(slow_down())
+    load = asyncio.create_task(
+        closed_loop(script(busy.port, SHORT_SCRIPT_ROUNDS), 50, 2 * OVERLOAD_SECONDS)
     )
+    longest = 0.0
+    while not load.done():
+        began = time.monotonic()
+        assert await Request(slow.port, b"get n\r\n", b"$").succeeds(patience=60)
+        longest = max(longest, time.monotonic() - began)
+        await asyncio.sleep(0.1)
+    brake.cancel()
+    print(
+        f"a slow member beside {await load:.0f} scripts/s: its longest read took {longest:.2f} s",
+        flush=True,
+    )
+    return longest <= LAG_SECONDS_MAX
 
 
 async def large_values(name: str, port: int) -> bool:
@@ -170,6 +206,13 @@ def forwarded(program: str) -> bool:
         )
 
 
+def with_slow_member(program: str) -> bool:
+    with Member.cluster(program, 3, listen=["redis"]) as members:
+        wait_until(lambda: all(it.serves() for it in members))
+        administer(members[0], "automation pause")
+        return asyncio.run(beside_scripts(members[0], members[2]))
+
+
 def administer(member: Member, command: str) -> str:
     return subprocess.check_output(
         [member.program, "--endpoints", member.url, *command.split()], text=True
@@ -178,9 +221,10 @@ def administer(member: Member, command: str) -> str:
 
 def main() -> None:
     allow_many_connections()
-    verdicts = [*at_one_member(sys.argv[1]), forwarded(sys.argv[1])]
+    program = sys.argv[1]
+    verdicts = [*at_one_member(program), forwarded(program), with_slow_member(program)]
     assert all(verdicts), (
-        "too little of the work was useful, or the overload outlasted its cause"
+        "too little of the work was useful, the overload outlasted its cause, or a slow member fell behind"
     )
 
 
