@@ -7,8 +7,6 @@ pub const CLIENT_FAULTS: &str = "client-faults";
 pub const DIRECTED_RUNS: &str = "cluster/marks";
 
 /// `cargo xtask check speed/overload` shows it.
-const LARGE_VALUES: &str = "While impatient clients overload a member with large values, half or more of its work can be wasted, and reads can take over a second.";
-
 pub struct Service {
     pub name: &'static str,
     /// Its cells in the README, before and after its maturity.
@@ -51,7 +49,7 @@ pub const SERVICES: &[Service] = &[
         clients: &["redis-py", "ioredis", "ioredis, with settings", "node-redis", "RQ", "redis-py, a renewed lock", "`CLIENT REPLY OFF`"],
         limits: &["limits/redis"],
         browser_tests: &[],
-        known_faults: &[LARGE_VALUES, "While scripts overload a shard, a member that runs them more slowly than the others falls behind, and its clients can wait for seconds."],
+        known_faults: &[],
     },
     Service {
         name: "memcached",
@@ -62,7 +60,7 @@ pub const SERVICES: &[Service] = &[
         clients: &["pymemcache", "pymemcache, with settings", "pymemcache, `noreply`"],
         limits: &["limits/memcached"],
         browser_tests: &[],
-        known_faults: &[LARGE_VALUES],
+        known_faults: &[],
     },
     Service {
         name: "ZooKeeper",
