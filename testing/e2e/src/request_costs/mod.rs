@@ -112,7 +112,10 @@ impl Meter {
         let clock = SlowClock::new(cluster.dir())?;
         let allocations =
             Preload::compile(cluster.dir(), include_str!("count_allocations.c"), "ALLOCATION_COUNT_FILE")?;
-        cluster.nodes[0].launcher = launch::launcher(1, &[&clock.0, &allocations])?;
+        // Under this policy a woken thread does not preempt its waker. Otherwise the machine's load decides how often it sleeps again.
+        let mut launcher = Vec::from(["chrt", "--batch", "0"].map(str::to_owned));
+        launcher.extend(launch::launcher(1, &[&clock.0, &allocations])?);
+        cluster.nodes[0].launcher = launcher;
         let cluster = cluster.started()?;
         wait_until_serving(&cluster.ports("redis"))?;
         clock.slow_down()?;
