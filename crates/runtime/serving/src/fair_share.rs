@@ -178,11 +178,13 @@ mod tests {
 
     #[sim_test::test]
     async fn a_crowd_of_large_requests_does_not_hold_up_the_search_for_a_close() {
-        let (share, served) = (Arc::<FairShare>::default(), Arc::<AtomicUsize>::default());
+        let share = Arc::<FairShare>::default();
+        let served = Arc::<AtomicUsize>::default();
         share.spend(SHARE, 0);
         let mut crowd = JoinSet::new();
         for _ in 0..50 {
-            let (share, served) = (share.clone(), served.clone());
+            let share = share.clone();
+            let served = served.clone();
             crowd.spawn(async move {
                 share.turn_of_large(FULL_INPUT_BYTES).await;
                 share.spend(SHARE, 0);

@@ -33,9 +33,9 @@ struct State {
 /// When a request waits for the turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Waits {
-    /// And only until it has outlasted those clients.
+    /// Only if a client has just left, and only until the request has waited longer than that client did.
     WhileClientsLeave,
-    /// For a request whose client cannot be seen to leave while a crowd of its kind is ahead of it.
+    /// Also if no client has been seen to leave. A crowd of such requests would delay the reads that notice a departure.
     Always,
 }
 
