@@ -1,17 +1,15 @@
 //! What `operator WHO do=ACTION` does.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cluster::items;
 use operator::{JOIN, Machines, Step};
 use rustix::process::Signal;
 use sim_hooks::Request;
 use sim_kernel::random::millis_between;
 use workloads::applications::incidents::{self, Incident};
+use workloads::excuses;
 use workloads::services::SHARDED;
 
-use crate::attrition::pass;
 use crate::forks::MemberCopy;
 use crate::mix::Feature;
 use crate::setup::Setup;
@@ -20,8 +18,6 @@ use crate::{damage, failing_requests, journal, mild};
 
 /// What a process logs when a peer takes it for the second one of its member.
 const REFUSED_AS_COPY: &str = "it has found another process of member";
-/// What a process logs when it learns that its disk is old.
-const OLD_DISK: &str = "is an old copy of this member's data";
 
 /// One procedure.
 pub struct Action {
@@ -158,35 +154,16 @@ fn clone(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A clone that reaches the peers before its original does becomes the member. The original then stays refused until it is restarted.
+/// A clone that reaches the peers before its original does becomes the member. The original then stays refused until it is restarted,
+/// which the manual lists as a limit.
+///
 /// Call it once the network has healed. Returns whether it has ended that process.
 pub fn end_refused_original(site: &mut Site) -> anyhow::Result<bool> {
     let is_refused = |node: &usize| journal::has_logged(site.cluster.nodes[*node].ip, REFUSED_AS_COPY);
     let Some(node) = site.cloned.filter(is_refused) else { return Ok(false) };
+    excuses::grant("a refused member was restarted", "a clone took its place");
     kill(site, node, Duration::ZERO)?;
     Ok(true)
-}
-
-/// A new group needs the votes of all its replicas, and a replica on an old disk has none. The manual says to create such a keyspace again.
-pub fn recreate_keyspace_on_old_disk(site: &mut Site) -> anyhow::Result<()> {
-    const LOOKS: usize = 20;
-    if !site.setup.has_service("keyspaces") || !journal::has_logged_under_faults(OLD_DISK) {
-        return Ok(());
-    }
-    let mut stuck = BTreeSet::new();
-    for _ in 0..LOOKS {
-        pass(site, 1_000, 1_000)?;
-        let Ok(listed) = site.admin().json("keyspace list --json") else { continue };
-        let creating = items(&listed["keyspaces"]).find(|it| it["state"] == "creating");
-        let Some(name) = creating.and_then(|it| it["name"].as_str()) else { return Ok(()) };
-        stuck.insert(name.to_owned());
-    }
-    // Only the workload's own keyspaces, which it does not write to before they are ready.
-    if let Some(name) = stuck.pop_first().filter(|name| stuck.is_empty() && name.starts_with("temporary")) {
-        site.admin().insist(&format!("keyspace delete {name} --yes"), "does not exist")?;
-        site.admin().insist(&format!("keyspace create {name}"), "already exists")?;
-    }
-    Ok(())
 }
 
 /// A copy that advertises its own address ends when its original does. Alone it would be a move, which the clients cannot follow.
@@ -194,14 +171,7 @@ fn run_beside(site: &mut Site, node: usize, twin: sim_env::Process, lasts: Durat
     const POLL: Duration = Duration::from_millis(10);
     match lasts.checked_sub(POLL).filter(|_| !site.is_restarting(node)) {
         Some(left) => site.after(POLL, move |site| run_beside(site, node, twin, left)),
-        None => {
-            twin.kill();
-            // Under PBFT the original goes on although its copy was admitted. The copy may have published its own client URLs, which
-            // stay in the list of members until the original starts again.
-            if site.setup.has(Feature::Bft) {
-                site.try_after(POLL, move |site| kill(site, node, Duration::ZERO));
-            }
-        }
+        None => twin.kill(),
     }
 }
 

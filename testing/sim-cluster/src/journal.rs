@@ -22,9 +22,6 @@ use crate::child::Failure;
 use crate::outages;
 use crate::setup::Setup;
 
-/// The event with which all faults end.
-pub const HEAL: &str = "heal";
-
 /// Nothing may block while it holds this lock, since its process could be killed then.
 static JOURNAL: Mutex<Journal> =
     Mutex::new(Journal { events: Vec::new(), faults: String::new(), leader: None, failure: None });
@@ -92,13 +89,6 @@ pub fn has_logged(ip: Ipv4Addr, text: &str) -> bool {
     let journal = journal();
     let own = journal.events.iter().rev().filter(|(_, place, ..)| *place == node);
     own.take_while(|(_, _, kind, _)| *kind != Kind::Restart).any(|(.., line)| line.contains(text))
-}
-
-/// Whether any member logged `text` before the faults were last healed.
-pub fn has_logged_under_faults(text: &str) -> bool {
-    let journal = journal();
-    let mut before = journal.events.iter().rev().skip_while(|(.., line)| line != HEAL);
-    before.any(|(.., line)| line.contains(text))
 }
 
 /// The faults of the schedule that have begun.

@@ -137,10 +137,9 @@ fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>
 
 /// Time limits apply from here on.
 fn heal(site: &mut Site) -> Result<(), Failure> {
-    journal::record(None, Kind::Net, journal::HEAL);
+    journal::record(None, Kind::Net, "heal");
     site.heal();
     sim_hooks::simulated::rest_buggify();
-    check("harness", actions::recreate_keyspace_on_old_disk(site))?;
     check("the operator finishes", settle(site))?;
     if check("harness", actions::end_refused_original(site))? {
         check("the operator finishes", settle(site))?;

@@ -74,6 +74,29 @@ fn a_standby_is_added_in_full_although_its_client_disconnects_halfway() {
     assert!(!output.contains("MemberPromoteRequest"), "{output}");
 }
 
+/// The reset fails the peers' attempts to reach the dead member, before they miss it. The command used to keep it, and exit with 0.
+#[test]
+fn a_replacement_that_cannot_tell_whether_its_member_runs_fails_and_is_repeated() {
+    let dir = tempfile::tempdir().unwrap();
+    let faults =
+        "at 1s for 1ms operator n2 do=replace-dead\nat 1060ms for 14s cut n2\nat 2400ms for 1ms reset all";
+    fs::write(dir.path().join("faults"), faults).unwrap();
+    let (code, output) = run(dir.path(), &format!("--seed 1 --service memcached {SCRIPTED} --logs"));
+    assert_eq!(code, Some(0), "{output}");
+    assert!(output.contains("--no-wait --wait 20s: exit code 1"), "{output}");
+}
+
+/// The seed's remainder chooses this step of `disks`.
+#[test]
+fn a_keyspace_is_created_although_a_disk_is_found_old_meanwhile() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("faults"), "").unwrap();
+    let (code, output) =
+        run(dir.path(), &format!("--seed 12 --with disks --service memcached {SCRIPTED} --logs"));
+    assert_eq!(code, Some(0), "{output}");
+    assert!(output.contains("replaced the new groups"), "{output}");
+}
+
 /// The members' first turns are 20 s apart, so one falls into the outage. The default interval would end long after the run.
 #[test]
 fn a_complete_backup_follows_a_partial_one_once_the_quorum_is_back() {

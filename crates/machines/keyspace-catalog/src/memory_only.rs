@@ -142,7 +142,10 @@ impl Catalog {
     pub fn with_new_bootstrap(&self, id: GroupId, members: &[Member]) -> Option<Catalog> {
         let (keyspace, old) = self.group(id).filter(|(_, group)| !group.is_ready())?;
         let mut next = self.clone();
-        let group = next.successor(old, |_| true, members);
+        let group = match keyspace.is_placed() {
+            true => next.successor(old, |_| true, members),
+            false => Group::new(next.next_group_id(), &self.staying(members)),
+        };
         let groups = &mut next.keyspaces[self.position(&keyspace.name).ok()?].groups;
         *groups.iter_mut().find(|listed| listed.id == id)? = group;
         Some(next.following(members))

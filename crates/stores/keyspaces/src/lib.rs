@@ -24,6 +24,7 @@ mod actions;
 mod addresses;
 mod admin;
 mod automation;
+mod bootstrap;
 mod census;
 mod cluster;
 mod commit_probe;

@@ -9,6 +9,8 @@ sim_hooks::bugs! {
     IdleDiskIsNotProbed,
     /// Leaders stay on a link that drops large packets
     LinkProbesAreSmall,
+    /// A new keyspace waits for good for the vote of a replica on an old disk
+    BootstrapWaitsForOldDisk,
     /// A replica that cannot start or vote is never copied again
     BadReplicaStays,
     /// The planner gives a member more replicas than its memory holds

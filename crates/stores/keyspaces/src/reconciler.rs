@@ -14,6 +14,7 @@ use sim_hooks::{knob, planted, reached};
 use types::{NodeId, Slot, Wire};
 
 use crate::actions::PastAction;
+use crate::bootstrap;
 use crate::cluster::{Keyspaces, find_group};
 use crate::drain::GRACE;
 use crate::error::KeyspaceError;
@@ -83,6 +84,9 @@ async fn pass(
 
     let (generation, glance) = keyspaces.glance()?;
     if publish_self(keyspaces, generation, &glance).await? {
+        return Ok(true);
+    }
+    if bootstrap::restart_blocked(keyspaces, &glance.catalog).await? {
         return Ok(true);
     }
     // The pass goes on, so that new groups are marked as ready a few at a time, and before they fall asleep.

@@ -17,6 +17,7 @@ use anyhow::{Context, ensure};
 use cluster::wait::{eventually, eventually_within};
 use operator::Machines;
 use rustix::process::Signal;
+use sim_env::DiskFaults;
 use sim_kernel::random::millis_between;
 use types::Rng;
 
@@ -37,10 +38,12 @@ const A_WHILE: Duration = Duration::from_secs(3);
 /// A start asks each peer whether the move is confirmed, and some addresses are silent.
 const REFUSED_WITHIN: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(500);
+/// A replica takes dozens of syncs to create, so such a disk holds up a new group for seconds. It is too quick to count as failed.
+const SLOW_SYNC: Duration = Duration::from_millis(150);
 
 type Step = fn(&mut Run<'_>, usize) -> anyhow::Result<()>;
 
-const STEPS: [(&str, Step); 12] = [
+const STEPS: [(&str, Step); 13] = [
     ("restarts", restart),
     ("moves", move_alone),
     ("swaps its address, and swaps back", swap_and_back),
@@ -53,6 +56,7 @@ const STEPS: [(&str, Step); 12] = [
     ("is down while images of all members boot", boot_images),
     ("is down while a copy starts that nobody has confirmed", start_unconfirmed_copy),
     ("moves after `members update`", move_after_update),
+    ("is reverted while a keyspace is created", revert_during_creation),
 ];
 
 struct Run<'a> {
@@ -329,6 +333,39 @@ fn revert_entries(run: &mut Run<'_>, node: usize) -> anyhow::Result<()> {
     run.stop(node)?;
     run.fleet.copy_to(node, run.fleet.place(node).ip, &snapshot)?;
     run.fleet.start_on_old_disk(node)
+}
+
+/// The new group needs the vote of each of its replicas, and one on an old disk gets its vote back only from a leader.
+fn revert_during_creation(run: &mut Run<'_>, node: usize) -> anyhow::Result<()> {
+    // PBFT has no named keyspaces.
+    if run.fleet.site().setup.has(Feature::Bft) {
+        return revert_entries(run, node);
+    }
+    let (site, late) = (run.fleet.site(), (node + 1) % run.fleet.len());
+    let (admin, machine, sync_time) = (site.cluster.althing(node), site.machine(late), site.setup.sync_time);
+    let name = format!("interrupted{}", sim_env::now().as_millis());
+    let create = format!("keyspace create {name}{}", pick(&mut run.rng, &["", " --replicas 3"]));
+
+    // Only members that are up can begin a creation. This one then dies before its replica can vote.
+    machine.set_disk_faults(DiskFaults { slow: SLOW_SYNC, ..DiskFaults::default() });
+    let creator = admin.clone();
+    let creating = std::thread::spawn(move || creator.insist(&create, "already exists"));
+    eventually(|| admin.run(&format!("keyspace show {name}")))?;
+    run.fleet.lose_power(late)?;
+    machine.set_disk_faults(DiskFaults { slow: sync_time, ..DiskFaults::default() });
+    sleep(A_WHILE);
+
+    revert_entries(run, node)?;
+    // The old disk must be found before the bootstrap could finish.
+    sleep(A_WHILE);
+    run.fleet.start(late, Contacts::Current)?;
+    eventually(|| {
+        sleep(POLL);
+        admin.run(&format!("put key value --keyspace {name}"))
+    })
+    .context("the new keyspace does not serve")?;
+    creating.join().expect("a panic ends the run")?;
+    admin.insist(&format!("keyspace delete {name} --yes"), "does not exist")
 }
 
 /// If the old disk voted, it and the members that were down would be a quorum without the last writes.
