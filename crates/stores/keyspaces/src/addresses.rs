@@ -1,4 +1,4 @@
-//! Keeps the stored peer URLs in step with members that move.
+//! Keeps the stored URLs in step with members that move, or that are cloned.
 //!
 //! ```text
 //!   a new process announces its URLs ──▶ peers dial it there ──▶ group 0's URLs are updated ──▶ the other groups
@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use consensus::Change;
+use etcd_machine::{Caller, Command};
 use member_starts::Announcement;
 use node::{MemberContext, MemberInfo};
 use types::{NodeId, Wire};
@@ -41,6 +42,35 @@ async fn follow_peers(keyspaces: &Keyspaces) {
             store_announced_urls(keyspaces, &mut checked).await;
         }
         reconnect_groups(keyspaces, &mut introduced);
+        restore_publication(keyspaces).await;
+    }
+}
+
+/// A process publishes its name and client URLs when it starts. Under PBFT a clone can do so while its original goes on, and clients
+/// would then be sent to the clone's address until the original restarts.
+async fn restore_publication(keyspaces: &Keyspaces) {
+    let (default, config) = (keyspaces.default_store(), &keyspaces.0.config);
+    if !default.is_serving() {
+        return;
+    }
+    // The members are not known while a checkpoint replaces the state.
+    let Ok(members) = default.applied_members() else { return };
+    let Some(stored) = members.iter().find(|member| member.id == default.id()) else { return };
+    if stored.name == config.name && stored.client_urls == config.client_urls {
+        return;
+    }
+    let own = etcd_machine::Member {
+        id: stored.id.0,
+        name: config.name.clone(),
+        peer_urls: Vec::new(),
+        client_urls: config.client_urls.clone(),
+    };
+    match default.propose(Command::PublishMember(own).by(Caller::Server), keyspaces.timeout()).await {
+        Ok(_) => tracing::warn!(
+            replaced = ?stored.client_urls,
+            "another process had published itself as this member; published this one's client URLs again"
+        ),
+        Err(error) => tracing::debug!("this member's client URLs are not published again yet: {error}"),
     }
 }
 

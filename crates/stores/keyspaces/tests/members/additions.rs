@@ -1,6 +1,7 @@
 //! Additions of members that are repeated or interrupted.
 
 use consensus::{Change, ChangeRefusal, Refusal};
+use etcd_machine::{Caller, Command};
 use futures_util::future::join_all;
 use node::{AdminError, MemberContext};
 use types::{NodeId, Wire};
@@ -45,6 +46,23 @@ async fn a_sole_member_that_moves_stores_its_new_url() {
     let mut members = Members::start(1).await;
     let url = members.move_sole_member().await;
     until(async || members.at(0).default_store().members()[0].peer_urls == [url.as_str()]).await;
+}
+
+#[sim_test::test(multi_thread)]
+async fn a_member_takes_back_the_client_urls_that_its_clone_has_published() {
+    let members =
+        Members::start_with(1, |config| config.client_urls = vec!["http://original:2379".to_owned()]).await;
+    let keyspaces = members.at(0);
+    let default = keyspaces.default_store();
+    let clone = etcd_machine::Member {
+        id: default.id().0,
+        name: "n0".to_owned(),
+        peer_urls: Vec::new(),
+        client_urls: vec!["http://clone:2379".to_owned()],
+    };
+    default.propose(Command::PublishMember(clone).by(Caller::Server), WAIT_MAX).await.unwrap();
+    assert_eq!(default.members()[0].client_urls, ["http://clone:2379"]);
+    until(async || default.members()[0].client_urls == ["http://original:2379"]).await;
 }
 
 fn learner(node: NodeId) -> Change {
