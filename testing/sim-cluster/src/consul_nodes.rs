@@ -52,8 +52,11 @@ fn check_fault(site: &mut Site, victim: usize, fault: Fault) -> anyhow::Result<S
 
     slowly("the nodes are those of the members, and alive", || check_nodes(site, other))?;
     let service = json!({ "Name": SERVICE, "Check": { "TTL": "1h", "Status": "passing" } });
-    // A member that has just been replaced owns the node for five more seconds.
-    slowly("the service is registered", || net::json(own, "PUT /v1/agent/service/register", &service))?;
+    // If the member has just replaced another, this waits until that one's node is removed.
+    let stream = net::connect(own)?;
+    stream.set_read_timeout(Some(PATIENCE))?;
+    let answer = http::request(stream, "PUT /v1/agent/service/register", "", &service.to_string())?;
+    ensure!(answer.status == 200, "a registration gets {}: {}", answer.status, answer.body);
     await_service(other, &[site.cluster.name(victim)])?;
     let holder = slowly("the holder has a session", || session(own))?;
     let successor = slowly("the successor has a session", || session(other))?;

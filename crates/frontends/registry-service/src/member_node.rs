@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use http::StatusCode;
 use registry_catalog::{Catalog, Key, Node, NodeKind, Status};
 use service_kit::{ApiError, DEFAULT, Host};
 use sim_hooks::{planted, reached};
@@ -23,6 +24,10 @@ use crate::state::catalog::{self, LIVENESS_CHECK};
 const TIDY_EVERY: Duration = Duration::from_secs(1);
 /// A removed member that still runs needs this long to notice that it has no leader, and to tell the holders of locks.
 const REMOVAL_DELAY: Duration = Duration::from_secs(5);
+/// How long a request waits for a removed member's node to go. A removal that begins just after a look for orphans takes two delays.
+pub(crate) const TAKEOVER_WAIT_MAX: Duration = REMOVAL_DELAY.saturating_add(TIDY_EVERY).saturating_mul(2);
+/// The code of the error that says that this process's node is still a removed member's.
+pub(crate) const AWAITS_TAKEOVER: &str = "node_awaits_takeover";
 
 impl Registry {
     /// Starts the registry of this member's own node.
@@ -69,6 +74,10 @@ impl Registry {
         let liveness = catalog.check(&Key::new(&found.name, LIVENESS_CHECK));
         let has_failed = liveness.is_some_and(|check| check.status == Status::Critical);
         let owner = match found.member {
+            Some(id) if self.will_remove_node_of(id) => {
+                let what = format!("the node {:?} still belongs to the removed member {id:x}", own.name);
+                return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, AWAITS_TAKEOVER, what));
+            }
             Some(id) => format!("the member {id:x}"),
             None if found.kind == NodeKind::Agent && !has_failed => "the agent".to_owned(),
             None => return Ok(()),
@@ -86,6 +95,12 @@ impl Registry {
             txn.node(self.node_name());
         }
         self.check_owner(&txn.state().catalog)
+    }
+
+    /// An agent does not know the members. A mirror keeps the nodes of its source's members.
+    fn will_remove_node_of(&self, member: u64) -> bool {
+        let Backend::Member(host) = &self.backend else { return false };
+        !is_listed(host, member) && host.system().is_ok_and(|system| !system.is_read_only())
     }
 
     fn host(&self) -> &Host {
@@ -113,32 +128,44 @@ async fn tidy(registry: &Registry, catalog: Catalog, own: Option<&str>) -> Resul
     if own.is_some() && catalog.node(CLUSTER_NODE).is_none() {
         registry.register_shared_node().await?;
     }
-    let nodes = Vec::from_iter(catalog.nodes().filter_map(|node| Some((node.name.clone(), node.member?))));
-    for (name, member) in nodes {
-        let is_orphan = match member == host.member_id() {
-            true => own != Some(&name),
-            false => was_removed(host, member).await?,
-        };
-        planted!(OrphanedNodeStays => let is_orphan = false);
-        let remove = |txn: &mut Transaction<'_>| {
-            let has_same_owner = txn.node(&name).is_some_and(|node| node.member == Some(member));
-            Ok(has_same_owner && catalog::deregister_node(txn, &name))
-        };
-        if is_orphan && registry.update(remove).await? {
-            reached!("a node is removed because no member has it any more");
-            tracing::info!(node = name, "removed a node that no member has any more");
+    let mut unlisted = Vec::new();
+    for (name, member) in
+        Vec::from_iter(catalog.nodes().filter_map(|node| Some((node.name.clone(), node.member?))))
+    {
+        if member == host.member_id() && own != Some(&name) {
+            remove_orphan(registry, &name, member).await?;
+        } else if member != host.member_id() && !is_listed(host, member) {
+            unlisted.push((name, member));
+        }
+    }
+    if unlisted.is_empty() {
+        return Ok(());
+    }
+    // One delay serves all: after a restore on other members, every new member waits for one of these nodes.
+    tokio::time::sleep(REMOVAL_DELAY).await;
+    // The members are in another group, which may lag here and lack one that has just joined.
+    host.keyspace(DEFAULT)?.barrier().await?;
+    for (name, member) in unlisted {
+        if !is_listed(host, member) {
+            remove_orphan(registry, &name, member).await?;
         }
     }
     Ok(())
 }
 
-async fn was_removed(host: &Host, member: u64) -> Result<bool, ApiError> {
-    let is_listed = || host.members().iter().any(|listed| listed.id.0 == member);
-    if is_listed() {
-        return Ok(false);
+async fn remove_orphan(registry: &Registry, name: &str, member: u64) -> Result<(), ApiError> {
+    planted!(OrphanedNodeStays => return Ok(()));
+    let remove = |txn: &mut Transaction<'_>| {
+        let has_same_owner = txn.node(name).is_some_and(|node| node.member == Some(member));
+        Ok(has_same_owner && catalog::deregister_node(txn, name))
+    };
+    if registry.update(remove).await? {
+        reached!("a node is removed because no member has it any more");
+        tracing::info!(node = name, "removed a node that no member has any more");
     }
-    tokio::time::sleep(REMOVAL_DELAY).await;
-    // The members are in another group, which may lag here and lack one that has just joined.
-    host.keyspace(DEFAULT)?.barrier().await?;
-    Ok(!is_listed())
+    Ok(())
+}
+
+fn is_listed(host: &Host, member: u64) -> bool {
+    host.members().iter().any(|listed| listed.id.0 == member)
 }

@@ -11,6 +11,7 @@ use super::definitions::{self, millis};
 use super::fields::{Fields, parse_json};
 use super::records;
 use crate::heartbeats::written_or_confirmed;
+use crate::local::sync;
 use crate::rejection::rejected;
 use crate::rights::Rights;
 use crate::state::catalog::LIVENESS_CHECK;
@@ -34,6 +35,9 @@ const WRITE_WAIT_MAX: Duration = Duration::from_millis(100);
 pub(super) async fn create(call: &Call<'_>) -> Reply {
     call.rights.write_sessions()?;
     let session = parse(call)?;
+    if let Some(local) = &call.registry.own {
+        sync::wait_for_takeover(local).await;
+    }
     let plan = |txn: &mut Transaction<'_>| {
         // On another machine's node, the session would outlive this one.
         call.registry.guard_owner(txn)?;

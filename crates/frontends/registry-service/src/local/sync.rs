@@ -16,6 +16,7 @@ use sim_hooks::knob;
 
 use super::Local;
 use crate::handle::{Registry, wait_for};
+use crate::member_node::{AWAITS_TAKEOVER, TAKEOVER_WAIT_MAX};
 use crate::state::catalog::{self, LIVENESS_CHECK};
 use crate::state::{State, Transaction};
 
@@ -92,6 +93,15 @@ pub(crate) async fn wait(local: &Local, revision: Revision) -> Option<ApiError> 
     tokio::time::timeout(WAIT_MAX, progress.wait_for(is_over)).await.ok()?.ok()?.refusal()
 }
 
+/// Waits while the node is still that of the member which this one has replaced. Only what needs the node waits, and no read does.
+pub(crate) async fn wait_for_takeover(local: &Local) {
+    let mut progress = local.progress.subscribe();
+    let is_over =
+        |progress: &Progress| progress.error.as_ref().is_none_or(|error| error.code != AWAITS_TAKEOVER);
+    // After the limit the request goes on as in any other outage.
+    tokio::time::timeout(TAKEOVER_WAIT_MAX, progress.wait_for(is_over)).await.ok();
+}
+
 /// Lets a client find its change in the catalog, or tells it why the members refuse it.
 pub(crate) async fn confirm(registry: &Registry, local: &Local, before: &State) -> Result<(), ApiError> {
     let (after, node) = (local.state(), registry.node_name());
@@ -99,6 +109,7 @@ pub(crate) async fn confirm(registry: &Registry, local: &Local, before: &State) 
     if revision <= before.revision() {
         return Ok(());
     }
+    wait_for_takeover(local).await;
     let Some(refusal) = wait(local, revision).await else {
         return Ok(());
     };

@@ -1,15 +1,16 @@
 //! A member's own node.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use registry_catalog::{Node, Status};
+use registry_catalog::{Node, NodeKind, Status};
 use registry_service::{DataDir, Definitions};
 use serde_json::json;
 use service_kit::testing::TestCluster;
 use tempfile::TempDir;
 
 use crate::agent::start_agent_with;
-use crate::fixture::{Api, column, start};
+use crate::fixture::{Api, column, start, store_row};
 
 #[sim_test::test]
 async fn a_members_node_has_its_own_instances_and_sessions_until_the_member_drops_it() {
@@ -43,6 +44,34 @@ async fn a_member_takes_an_agents_node_only_once_the_agent_is_dead() {
     agent.watch("/v1/catalog/service/web", |found| column(found, "/Address") == ["127.0.0.3"]).await;
     assert_eq!(agent.send("PUT", "/v1/session/create", "{}").await.status, 409);
     assert_eq!(agent.send("PUT", "/v1/agent/service/register", r#"{"Name": "late"}"#).await.status, 409);
+}
+
+#[sim_test::test]
+async fn registrations_and_sessions_wait_for_the_node_of_a_replaced_member_and_reads_do_not() {
+    let (cluster, member) = start().await;
+    // As after a restore on other members, several nodes have lost their members. Ours is the last.
+    for (name, removed) in [("a", 1), ("app0", 2), ("app1", 3)] {
+        let node =
+            Node { name: name.to_owned(), kind: NodeKind::Agent, member: Some(removed), ..Node::default() };
+        store_row(&cluster, &format!("registry/catalog/v1/node/{name}"), json!({ "node": node })).await;
+    }
+    member.watch("/v1/catalog/nodes", |found| column(found, "/Node").contains(&"app1")).await;
+    member.registry.tidy_member_nodes(Some("app1".to_owned()));
+    let (node, _disk) = start_node(&cluster, &member).await;
+    let started = Instant::now();
+
+    node.get("/v1/catalog/services").await;
+    assert!(started.elapsed() < Duration::from_secs(1), "a read took {:?}", started.elapsed());
+    assert!(node.registry.own_node_refusal().is_none(), "doctor would report it");
+
+    let register = async {
+        node.register(json!({ "Name": "web" })).await;
+        assert_eq!(column(&member.get("/v1/catalog/service/web").await.body, "/Address"), ["127.0.0.3"]);
+    };
+    let ((), session) = tokio::join!(register, node.session(json!({})));
+    assert_eq!(column(&member.get("/v1/session/node/app1").await.body, "/ID"), [session]);
+    // The holders of the old node's locks have had their time, once.
+    assert!((5..7).contains(&started.elapsed().as_secs()), "{:?}", started.elapsed());
 }
 
 async fn start_node(cluster: &TestCluster, member: &Api) -> (Api, TempDir) {
