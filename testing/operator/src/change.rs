@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 use workloads::services::SHARDED;
 
 use crate::Machines;
-use crate::requests::{self, Place, add, lead, promote, remove, stands_by, votes};
+use crate::requests::{self, Place, add, lead, promote, remove, serves, votes};
 
 /// How a new member comes to vote.
 pub const JOIN: [Step; 4] = [Step::Empty, Step::Add, Step::Start, Step::Vote];
@@ -201,10 +201,9 @@ impl Change {
             Step::Add => return Ok(self.ask(machines, |place, to| add(place, to, false))),
             Step::AddLearner => return Ok(self.ask(machines, |place, to| add(place, to, true))),
             Step::Replace => {
-                let (client, url) = (machines.admin(), machines.cluster().peer_url(node));
-                return Ok(self.ask(machines, move |_, _| {
-                    requests::replace(client.clone(), name.clone(), url.clone())
-                }));
+                let url = machines.cluster().peer_url(node);
+                let line = format!("members replace {name} --peer-urls {url} --no-wait --wait 20s");
+                return Ok(self.run(machines, line));
             }
             Step::Start => {
                 machines.set_member(node, true);
@@ -219,7 +218,7 @@ impl Change {
                 machines.revive(node)?;
                 // The cluster has all its voters, so this one is a standby.
                 if node >= VOTERS_MAX {
-                    return Ok(self.ask(machines, move |place, to| stands_by(place, to, since)));
+                    return Ok(self.ask(machines, |place, _| serves(place)));
                 }
                 return Ok(self.ask(machines, |place, _| votes(place)));
             }

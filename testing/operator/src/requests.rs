@@ -1,9 +1,9 @@
 //! Single attempts at what an operator asks of a cluster. Each can be repeated after a lost answer.
 
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, bail};
 use cluster::{Client, http};
 use etcd_proto::Channel;
 use etcd_proto::etcdserverpb as pb;
@@ -12,9 +12,6 @@ use pb::MaintenanceClient;
 use tonic::transport::Endpoint;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
-
-/// How long a new standby may take to serve before it is promoted.
-const STANDBY_LIMIT: Duration = Duration::from_secs(20);
 
 /// The addresses of the member that a request is about.
 #[derive(Clone)]
@@ -34,14 +31,6 @@ pub(crate) fn connect(address: SocketAddr, token: Option<String>) -> Channel {
 
 pub(crate) async fn run(client: Client, line: String) -> anyhow::Result<()> {
     client.run_async(line).await.map(drop)
-}
-
-/// For a few seconds after a power cut, the others still count the member as running, and the command keeps it.
-pub(crate) async fn replace(client: Client, name: String, url: String) -> anyhow::Result<()> {
-    let said =
-        client.run_async(format!("members replace {name} --peer-urls {url} --no-wait --wait 20s")).await?;
-    ensure!(said.lines().any(|line| line.starts_with("added ")), "no member was added: {said}");
-    Ok(())
 }
 
 /// Either command may fail: the first once it is cancelled, and the second if it comes too early or too late. The workloads judge the data.
@@ -125,17 +114,8 @@ pub(crate) async fn has_recovered(place: Place, client: Client) -> anyhow::Resul
     votes(place).await
 }
 
-/// It serves as a standby. It is only a learner if the member that was adding it stopped halfway, and the manual then says to promote it.
-pub(crate) async fn stands_by(place: Place, to: Channel, started: Instant) -> anyhow::Result<()> {
-    let outcome = serves(place.clone()).await;
-    if outcome.is_err() && started.elapsed() > STANDBY_LIMIT {
-        // A standby refuses this, and `outcome` says why it does not serve.
-        promote(place, to).await.ok();
-    }
-    outcome
-}
-
-async fn serves(place: Place) -> anyhow::Result<()> {
+/// It says that it is ready.
+pub(crate) async fn serves(place: Place) -> anyhow::Result<()> {
     let health = get(place, "GET /readyz").await?;
     anyhow::ensure!(health.status == 200, "it does not serve: {}", health.body);
     Ok(())

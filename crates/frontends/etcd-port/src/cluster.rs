@@ -68,7 +68,7 @@ pub(crate) async fn member_add(
     if let Some(keyspaces) = standby_of {
         keyspaces.admit(node).await.map_err(|error| {
             Status::unavailable(format!(
-                "etcdserver: member {:x} was added, but may be only a learner ({error}); start it and promote it",
+                "etcdserver: member {:x} was added, and becomes a standby once the cluster can record that ({error}); start it",
                 node.0
             ))
         })?;

@@ -12,19 +12,15 @@ use super::{members, peer_tests};
 /// The members that run, by id, each with how that is known. A member that only its peers reach runs too.
 ///
 /// # Errors
-/// No endpoint tells who the members are, or the endpoints belong to several clusters.
+/// No endpoint tells who the members are, the endpoints belong to several clusters, or it is not known whether a member runs.
 pub fn running_members(client: &Client) -> BoxFuture<'_, Result<BTreeMap<u64, String>, Failure>> {
-    Box::pin(async move {
-        let facts = look(client).await?;
-        let running = |member: &Member| Some((member.id, evidence_of_running(&facts, member)?));
-        Ok(facts.members.iter().flatten().filter_map(running).collect())
-    })
+    Box::pin(async move { running(&look(client).await?) })
 }
 
 /// What keeps the member `id` from standing in for any other; `None` if nothing does.
 ///
 /// # Errors
-/// As for [`running_members`], or there is no such member.
+/// No endpoint tells who the members are, the endpoints belong to several clusters, or there is no such member.
 pub fn shortfall_of_member(client: &Client, id: u64) -> BoxFuture<'_, Result<Option<String>, Failure>> {
     Box::pin(async move {
         let facts = look(client).await?;
@@ -38,6 +34,35 @@ async fn look(client: &Client) -> Result<Facts, Failure> {
     Ok(Facts { peer_tests: peer_tests::run(client, &facts.members).await, ..facts })
 }
 
+fn running(facts: &Facts) -> Result<BTreeMap<u64, String>, Failure> {
+    let mut running = BTreeMap::new();
+    for member in facts.members.iter().flatten() {
+        match evidence_of_running(facts, member) {
+            Some(evidence) => drop(running.insert(member.id, evidence)),
+            None => check_down(facts, member)?,
+        }
+    }
+    Ok(running)
+}
+
+/// A member that does not answer a client is down only if a peer has tried to reach it too.
+fn check_down(facts: &Facts, member: &Member) -> Result<(), Failure> {
+    let id = member.hex_id();
+    let was_tried = peer_tests::made(facts).flat_map(|test| &test.peers).any(|peer| peer.id == id);
+    // etcd's members are not asked for a test, so there the client's attempt is all that can be had.
+    if was_tried || !member.has_started || facts.peer_tests.is_empty() {
+        return Ok(());
+    }
+    let mut what = format!("cannot tell whether {} runs: no other member could try to reach it", member.name);
+    for test in &facts.peer_tests {
+        if let Err(why) = &test.outcome {
+            what += &format!("\n  {}: {why}", test.asked);
+        }
+    }
+    Err(Failure::new(what).next("nothing was changed; repeat the command, or run althing doctor"))
+}
+
+/// Only an answer that was given just now counts. A peer misses a dead member only after seconds, so its status proves nothing.
 fn evidence_of_running(facts: &Facts, member: &Member) -> Option<String> {
     match &member.state {
         Ok(state) => return Some(format!("it answers at {}", state.url)),
@@ -45,15 +70,9 @@ fn evidence_of_running(facts: &Facts, member: &Member) -> Option<String> {
         Err(_) => {}
     }
     let id = member.hex_id();
-    if peer_tests::made(facts).next().is_some() {
-        let mut tests = peer_tests::made(facts);
-        let test = tests.find(|test| test.peers.iter().any(|peer| peer.id == id && peer.error.is_none()))?;
-        return Some(format!("{} reaches it", test.name));
-    }
-    // Earlier releases only report a member that has been silent for some seconds.
-    let mut others = facts.answering().filter(|(_, state)| state.told.release.is_some());
-    let (other, _) = others.find(|(_, state)| !state.told.silent_members.contains(&id))?;
-    member.has_started.then(|| format!("{} has just heard from it", other.name))
+    let mut tests = peer_tests::made(facts);
+    let test = tests.find(|test| test.peers.iter().any(|peer| peer.id == id && peer.error.is_none()))?;
+    Some(format!("{} reaches it", test.name))
 }
 
 fn shortfall(facts: &Facts, member: &Member) -> Option<String> {
@@ -115,13 +134,20 @@ mod tests {
         };
         assert_eq!(evidence(tested(healthy(), &[(1, 3)])).unwrap(), "n2 reaches it");
         assert_eq!(evidence(tested(healthy(), &[(1, 3), (2, 3)])), None);
+    }
 
-        let mut earlier = healthy();
-        assert_eq!(evidence(earlier.clone()).unwrap(), "n1 has just heard from it");
-        (1..=2).for_each(|id| {
-            change(&mut earlier, id, |state| state.told.silent_members = vec!["3".to_owned()])
-        });
-        assert_eq!(evidence(earlier), None);
+    /// The member has just died, so no peer misses it yet.
+    #[test]
+    fn a_silent_member_is_neither_running_nor_down_if_no_peer_could_try_it() {
+        let mut facts = tested(healthy(), &[(1, 3), (2, 3)]);
+        silence(&mut facts, 3, "refused");
+        facts.peer_tests.truncate(2);
+        facts.peer_tests[0].outcome = Err("connection reset".to_owned());
+        assert_eq!(Vec::from_iter(running(&facts).unwrap().into_keys()), [1, 2]);
+
+        facts.peer_tests[1].outcome = Err("timed out".to_owned());
+        let why = running(&facts).unwrap_err().to_string();
+        assert!(why.starts_with("cannot tell whether n3 runs") && why.contains("n2: timed out"), "{why}");
     }
 
     #[test]
