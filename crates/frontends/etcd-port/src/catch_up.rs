@@ -33,7 +33,7 @@ pub(crate) async fn hold_request(context: &ServerContext, method: Method) -> Res
         Some(Waiting::Leader) if !is_diagnosis => Err(errors::NO_LEADER.into()),
         Some(waiting) => {
             let fault = context.handle.state_fault().map(|fault| format!(" ({fault})")).unwrap_or_default();
-            Err(tonic::Status::unavailable(format!("etcdserver: {}{fault}", reason(waiting))))
+            Err(tonic::Status::unavailable(format!("etcdserver: {}{fault}", reason(context, waiting))))
         }
     }
 }
@@ -49,6 +49,22 @@ impl Drop for HeldWrite<'_> {
 }
 
 /// Why the member does not serve, for people.
-pub(crate) fn reason(waiting: Waiting) -> String {
+pub(crate) fn reason(context: &ServerContext, waiting: Waiting) -> String {
+    if waiting == Waiting::Leader && is_cluster_new(context) {
+        // Our commands choose their advice by this text. A new cluster has no quorum to repair.
+        return "member is catching up: the cluster is new, and waits for all of its initial members"
+            .to_owned();
+    }
     format!("member is catching up: {waiting}")
+}
+
+/// Whether this is an initial member that has not seen the bootstrap, which records every voter's disk.
+fn is_cluster_new(context: &ServerContext) -> bool {
+    let handle = &context.handle;
+    // PBFT records no disks, and a damaged replica may have lost the record.
+    if context.keyspace() != service_kit::DEFAULT || !handle.trusts_peers() || handle.is_recovering() {
+        return false;
+    }
+    let membership = handle.replication().membership;
+    membership.votes(handle.replica_id()) && !membership.is_pinned()
 }

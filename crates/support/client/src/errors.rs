@@ -190,6 +190,10 @@ fn with_advice(what: String, advice: Option<&str>) -> Failure {
 fn advice(message: &str) -> Option<&'static str> {
     let advices = [
         (
+            "the cluster is new",
+            "start every member of --initial-cluster, each with the same list, token and --consensus",
+        ),
+        (
             CATCHING_UP,
             "wait while it replays its log, or start enough members for a quorum and check their peer URLs; \
              if the quorum is lost for good: althing repair-quorum",

@@ -48,7 +48,7 @@ fn a_member_joins_by_a_client_url_only_with_the_right_to_add_one() {
     let dir = tempfile::tempdir().unwrap();
     let client_url = free_url();
     let line = format!(
-        "serve --data-dir {} --listen-client-urls {client_url} --listen-peer-urls {} --join http://{}",
+        "serve --data-dir {} --listen-client-urls {client_url} --listen-peer-urls {} --join {}",
         dir.path().display(),
         free_url(),
         server.endpoint
@@ -82,6 +82,32 @@ fn a_name_is_added_once_and_removes_nobody_if_it_is_ambiguous() {
     let names = serde_json::json!({ added["member"]["id"].as_str().unwrap(): "solo" });
     cluster::http::json(server.endpoint.parse().unwrap(), "POST /althing/v1/added-members", &names).unwrap();
     assert!(server.client_failure(&["members", "remove", "solo"]).contains("several members are named solo"));
+}
+
+#[test]
+fn a_repair_is_advised_only_once_the_cluster_has_had_a_quorum() {
+    let mut cluster = plan(3);
+    (0..2).try_for_each(|member| cluster.spawn(member)).unwrap();
+    let advice = |cluster: &Cluster| {
+        eventually(|| {
+            let said = cluster.admin().output("doctor")?;
+            anyhow::ensure!(said.contains("member is catching up"), "{said}");
+            Ok(said)
+        })
+        .unwrap()
+    };
+    let said = advice(&cluster);
+    assert!(
+        said.contains("start every member of --initial-cluster") && !said.contains("repair-quorum"),
+        "{said}"
+    );
+
+    cluster.spawn(2).unwrap();
+    eventually(|| cluster.admin().run("members can-stop n1")).unwrap();
+    cluster.kill(&[0, 1, 2]).unwrap();
+    cluster.spawn(0).unwrap();
+    let said = advice(&cluster);
+    assert!(said.contains("repair-quorum") && !said.contains("the cluster is new"), "{said}");
 }
 
 #[test]

@@ -46,7 +46,7 @@ struct Replication {
 pub(super) async fn admit(context: &ServerContext, request: &Parts) -> Result<(), ApiError> {
     // The authentication state of a member that is catching up may be an old one.
     if let Some(waiting) = context.handle.waiting() {
-        return Err(ApiError::unavailable(crate::catch_up::reason(waiting)));
+        return Err(ApiError::unavailable(crate::catch_up::reason(context, waiting)));
     }
     auth::admit_root(context, request).await.map_err(|status| {
         let text = format!(

@@ -160,7 +160,7 @@ async fn unhealthy(context: &ServerContext, request: &Request<()>) -> Option<Str
         return Some("RAFT NO LEADER".to_owned());
     }
     if let Some(waiting) = context.handle.waiting() {
-        return Some(crate::catch_up::reason(waiting));
+        return Some(crate::catch_up::reason(context, waiting));
     }
     Check::LinearizableRead.run(context).await.err().map(|why| format!("RANGE ERROR:{why}"))
 }

@@ -95,9 +95,11 @@ async fn get(endpoint: Endpoint, context: &ServerContext, request: &Request<()>)
         Endpoint::Health => health::health(context, request).await,
         Endpoint::Liveness(checks) => health::run(context, request, checks).await,
         Endpoint::Readiness(checks) => match context.handle.waiting() {
-            Some(waiting) => {
-                response(StatusCode::SERVICE_UNAVAILABLE, TEXT, crate::catch_up::reason(waiting) + "\n")
-            }
+            Some(waiting) => response(
+                StatusCode::SERVICE_UNAVAILABLE,
+                TEXT,
+                crate::catch_up::reason(context, waiting) + "\n",
+            ),
             None => health::run(context, request, checks).await,
         },
         Endpoint::Version => response(StatusCode::OK, JSON, version()),

@@ -63,7 +63,8 @@ async fn a_state_from_before_authentication_was_enabled_is_never_served() {
 async fn operators_are_told_what_the_member_waits_for() {
     let [first, _absent] = pair();
     let server = TestServer::of(first, impatient(), false).await;
-    let text = "etcdserver: member is catching up: waiting for a leader, which takes a quorum of the members, or all of them in a new cluster";
+    let text =
+        "etcdserver: member is catching up: the cluster is new, and waits for all of its initial members";
     let expected = (Code::Unavailable, text.to_owned());
     let status = MaintenanceClient::new(server.channel.clone()).status(pb::StatusRequest {}).await;
     assert_eq!(refusal(status), expected);
