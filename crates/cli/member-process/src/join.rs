@@ -24,7 +24,7 @@ pub(crate) fn find_cluster(config: &mut Config, read_login: ReadLogin<'_>) -> Re
         return Ok(());
     }
     let mut contacts = match check_peer_ports(config)? {
-        Ok(()) => config.join.clone(),
+        Ok(()) => config.join.as_peers.clone(),
         Err(as_peer) => client::runtime()?.block_on(add_self(config, read_login, &as_peer))?,
     };
     // One configuration may list all members.
@@ -40,7 +40,7 @@ pub(crate) fn find_cluster(config: &mut Config, read_login: ReadLogin<'_>) -> Re
 fn check_peer_ports(config: &Config) -> Result<Result<(), String>, Failure> {
     let node = member::node_config(config, &[])?;
     let mut errors = Vec::new();
-    for url in &config.join {
+    for url in &config.join.as_peers {
         match node::check_peer_port(&node, &url.to_string()) {
             Ok(()) => return Ok(Ok(())),
             Err(error) => errors.push(format!("{url}: {error}")),
@@ -51,9 +51,9 @@ fn check_peer_ports(config: &Config) -> Result<Result<(), String>, Failure> {
 
 /// Returns the peer URLs of the members that have started.
 async fn add_self(config: &Config, read_login: ReadLogin<'_>, as_peer: &str) -> Result<Vec<Url>, Failure> {
-    let login = read_login(config.join.iter().any(|url| url.is_secure))?;
+    let login = read_login(config.join.as_clients.iter().any(|url| url.is_secure))?;
     let endpoints: Result<Vec<_>, _> =
-        config.join.iter().map(|url| client::authority(&url.to_string())).collect();
+        config.join.as_clients.iter().map(|url| client::authority(&url.to_string())).collect();
     let client = Client::new(&endpoints?, Arc::new(login), false);
     let present = members::members(&client).await.map_err(|as_client| {
         let what = format!("{FLAG}: cannot list the members\n  as a peer: {as_peer}\n  as a client: {}", as_client.what());

@@ -14,6 +14,7 @@ use super::budgets::Budgets;
 use super::certificates::{self, Certificates, DialingIdentity};
 use super::data_dir::DataDir;
 use super::flags::CONSENSUS;
+use super::join::Join;
 use super::members::Members;
 use super::ports::{self, Ports};
 use super::settings::Settings;
@@ -66,8 +67,8 @@ pub struct Config {
     pub reuse_port: bool,
     /// Whether the cluster is being bootstrapped (`--initial-cluster-state new`).
     pub founding: bool,
-    /// `--join`: peer or client URLs of the cluster, for the first start.
-    pub join: Vec<Url>,
+    /// `--join`: where the cluster is, for the first start.
+    pub join: Join,
     /// The cluster's token.
     pub token: String,
     /// Which protocol the cluster runs; `None`: the one that its data or its other members say.
@@ -159,7 +160,7 @@ impl Config {
         clients.extend(ports.without_certificate());
         let peers = [&listen_peer[..], &members.advertised].concat();
         let encryption = encryption(settings)?;
-        let join = join(settings)?;
+        let join = join(settings, &members.advertised)?;
         if settings.is_on("outbound-proxy-from-env")? {
             service_kit::Proxies::warnings().into_iter().for_each(|warning| settings.warn(warning));
         }
@@ -291,16 +292,16 @@ fn founding(settings: &Settings) -> Result<bool, Failure> {
     }
 }
 
-fn join(settings: &Settings) -> Result<Vec<Url>, Failure> {
-    let urls = urls(settings, "join")?;
+fn join(settings: &Settings, own_peer_urls: &[Url]) -> Result<Join, Failure> {
+    let join = Join::parse(settings.text("join"), &settings.cite("join"), own_peer_urls)?;
     let is_new = settings.value("initial-cluster-state").is_some() && founding(settings)?;
     let list = ["initial-cluster", "discovery-srv"].into_iter().find(|name| !settings.text(name).is_empty());
     match list.or(is_new.then_some("initial-cluster-state")) {
-        Some(other) if !urls.is_empty() => {
+        Some(other) if !join.is_empty() => {
             let what = format!("{} contradicts {}", settings.cite("join"), settings.cite(other));
             Err(Failure::new(what).next("remove one of them"))
         }
-        _ => Ok(urls),
+        _ => Ok(join),
     }
 }
 

@@ -18,6 +18,7 @@ mod file;
 pub mod flags;
 #[cfg(development)]
 pub mod fuzzing;
+mod join;
 pub mod key_file;
 mod members;
 pub mod ports;
@@ -35,6 +36,7 @@ pub use api::ApiSettings;
 pub use config::{Config, outbound_proxies};
 use data_dir::DataDir;
 use discovery::discover;
+pub use join::Join;
 use report::failure::Failure;
 use settings::Settings;
 pub use shared::SharedSetting;

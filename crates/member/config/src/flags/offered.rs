@@ -151,8 +151,8 @@ const CLUSTER: &[Flag] = &[
     flag(
         "join",
         "",
-        "Althing only: at the first start, join the cluster at any of these URLs: a peer URL if this member \
-         was added, or a client URL to add itself with a client's login",
+        "Althing only: at the first start, join the cluster at any of these URLs or HOST:PORT: a peer port if this \
+         member was added, or a client port to add itself with a client's login",
     ),
     flag(
         "initial-cluster-token",
