@@ -6,7 +6,7 @@ use shuttle::sync::{Arc, Weak, mpsc};
 use shuttle::thread::spawn;
 
 use crate::combining_lock::{Worker, batches_of};
-use crate::mailbox::BlockingBudget::{self, Long, Medium, Nothing, Short};
+use crate::mailbox::Runner::{self, BlockingSender, Pool};
 use crate::mailbox::{Mailbox, Owner};
 use crate::shared::Shared;
 use crate::{assert_caught, check};
@@ -42,20 +42,20 @@ fn the_owner_meets_a_deadline_that_any_batch_sets() {
 
 fn all_kinds_of_senders() {
     let peer: Sender = |inbox| {
-        inbox.bring(10, Long);
-        inbox.pass([11], Long);
-        while inbox.dispatch(Long) {}
+        inbox.bring(10, BlockingSender);
+        inbox.pass([11]);
+        while inbox.dispatch(BlockingSender) {}
     };
     let client: Sender = |inbox| {
         for item in [20, 21] {
             if inbox.offer(item).unwrap() {
-                inbox.dispatch(Medium);
+                inbox.dispatch(Runner::Sender);
             }
         }
     };
     let node: Sender = |inbox| {
         inbox.post(30);
-        inbox.bring(HEAVY, Short);
+        inbox.bring(HEAVY, Runner::Sender);
     };
     run(&[peer, client, node], &[10, 11, 20, 21, 30, HEAVY]);
 }
@@ -63,13 +63,13 @@ fn all_kinds_of_senders() {
 /// Each sender is crowded for one of its items, and may run the worker for the other.
 fn crowded_senders() {
     let reader: Sender = |inbox| {
-        inbox.bring_all([10], 1, Nothing);
-        inbox.bring_all([11], 1, Medium);
+        inbox.bring_all([10], 1, Pool);
+        inbox.bring_all([11], 1, Runner::Sender);
     };
     let client: Sender = |inbox| {
-        for (item, budget) in [(20, Medium), (21, Nothing)] {
+        for (item, runner) in [(20, Runner::Sender), (21, Pool)] {
             if inbox.offer(item).unwrap() {
-                inbox.dispatch(budget);
+                inbox.dispatch(runner);
             }
         }
     };
@@ -80,7 +80,7 @@ fn timer() {
     // The first item is queued for the owner while the second may make the sender a combiner.
     let sender: Sender = |inbox| {
         inbox.post(10);
-        inbox.bring(POSTS_TIMER, Medium);
+        inbox.bring(POSTS_TIMER, Runner::Sender);
     };
     run(&[sender], &[10, TIMER, TIMER]);
 }
@@ -108,11 +108,7 @@ fn run(senders: &[Sender], expected: &[u32]) {
     let inbox = Arc::new(Mailbox::new(100, 100));
     let (done, reports) = mpsc::channel();
     let worker = Reporter { inbox: inbox.clone(), done, timers: 0 };
-    inbox.start(
-        batches_of(worker, &Arc::new(Shared)),
-        Some(Medium),
-        Box::new(Threads(Arc::downgrade(&inbox))),
-    );
+    inbox.start(batches_of(worker, &Arc::new(Shared)), false, Box::new(Threads(Arc::downgrade(&inbox))));
     for &send in senders {
         let inbox = inbox.clone();
         spawn(move || send(&inbox));
@@ -134,16 +130,17 @@ struct Reporter {
 impl Worker for Reporter {
     const NAME: &'static str = "reporter";
 
-    fn work(&mut self, budget: BlockingBudget) -> bool {
+    fn work(&mut self, runner: Runner) -> bool {
         if self.timers > 0 {
             self.timers -= 1;
             self.done.send(TIMER).unwrap();
         }
         let (mut items, mut is_open) = (Vec::new(), true);
-        match budget {
-            BlockingBudget::Owner => is_open = self.inbox.take_now(&mut items),
-            Nothing => unreachable!("a sender without a budget ran the worker"),
-            Short | Medium | Long => self.inbox.take_if(&mut items, |items| !items.contains(&HEAVY)),
+        match runner {
+            Pool => is_open = self.inbox.take_now(&mut items),
+            Runner::Sender | BlockingSender => {
+                self.inbox.take_if(&mut items, |items| !items.contains(&HEAVY))
+            }
         }
         for item in items {
             match item {

@@ -1,4 +1,4 @@
-//! The read lease, between the core thread, the apply thread and a reader.
+//! The read lease, between the core thread, the machine's driver and a reader.
 
 use shuttle::sync::atomic::AtomicU64;
 use shuttle::sync::atomic::Ordering::SeqCst;

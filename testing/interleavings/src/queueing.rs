@@ -4,8 +4,8 @@ use consensus::Lane;
 use shuttle::sync::Arc;
 use shuttle::thread::{spawn, yield_now};
 
-use crate::mailbox::BlockingBudget::Short;
 use crate::mailbox::Mailbox;
+use crate::mailbox::Runner::Sender;
 use crate::{assert_caught, check};
 
 #[test]
@@ -20,7 +20,7 @@ fn closing_releases_every_sender_and_keeps_what_was_accepted() {
         let mailbox = Arc::new(Mailbox::new(1, 1));
         let (reader, closer) = (mailbox.clone(), mailbox.clone());
         let reader = spawn(move || {
-            Vec::from_iter((0..3).filter(|item| reader.post_when_room(Lane::Bulk, [*item], 1, Short)))
+            Vec::from_iter((0..3).filter(|item| reader.post_when_room(Lane::Bulk, [*item], 1, Sender)))
         });
         spawn(move || closer.close());
         let (mut taken, mut batch) = (Vec::new(), Vec::new());
@@ -37,7 +37,7 @@ fn back_pressure() {
     mailbox.pause(true);
     for (lane, items) in [(Lane::Control, [10, 11]), (Lane::Bulk, [20, 21])] {
         let mailbox = mailbox.clone();
-        spawn(move || items.map(|item| mailbox.post_when_room(lane, [item], 1, Short)));
+        spawn(move || items.map(|item| mailbox.post_when_room(lane, [item], 1, Sender)));
     }
     let mut taken = Vec::new();
     while taken.len() < 4 {

@@ -1,7 +1,7 @@
 //! Detects divergence: replicas compare digests of their states at the same slot.
 //!
 //! ```text
-//!   apply thread: slot is a multiple of `audit_entries` ──view──▶ audit thread: digests all of it, at the scrub's pace
+//!   the machine: slot is a multiple of `audit_entries` ──view──▶ audit thread: digests all of it, at the scrub's pace
 //!                                    peers: "what have you found?" ──▶ the same at the same slot? ──▶ alarm, or end
 //! ```
 //!

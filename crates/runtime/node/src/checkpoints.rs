@@ -31,7 +31,7 @@ use crate::checkpoint_file::CheckpointFile;
 use crate::combining_lock::Worker;
 use crate::errors::NodeError;
 use crate::inputs::StatePort;
-use crate::mailbox::{BlockingBudget, Mailbox};
+use crate::mailbox::{Mailbox, Runner};
 use crate::scheduling::Workers;
 use crate::shared::Shared;
 use crate::shares::share_of;
@@ -71,7 +71,7 @@ knob! {
 /// In place of the duration of the last checkpoint, while one for the replay's sake is being written.
 const SAVING: u64 = u64::MAX;
 
-/// The part of checkpointing that runs on the apply thread.
+/// The part of checkpointing that runs with the machine.
 pub(crate) struct Checkpoints {
     helper: Arc<Mailbox<Job>>,
     /// A checkpoint that is due once this slot is applied.
@@ -146,7 +146,7 @@ impl Checkpoints {
             path,
             retains_for_peers,
         };
-        workers.start(helper, &inbox, Class::Background, None);
+        workers.start(helper, &inbox, Class::Background);
         Checkpoints {
             helper: inbox,
             due: None,
@@ -395,7 +395,7 @@ struct Helper {
 impl Worker for Helper {
     const NAME: &'static str = "checkpoints";
 
-    fn work(&mut self, _: BlockingBudget) -> bool {
+    fn work(&mut self, _: Runner) -> bool {
         let mut jobs = Vec::new();
         let is_open = self.inbox.take_now(&mut jobs);
         let done = jobs.into_iter().try_for_each(|job| self.job(job));

@@ -13,7 +13,7 @@ use std::time::Instant;
 use types::sync::IgnorePoison;
 
 use crate::fail_stop::contain;
-use crate::mailbox::{BlockingBudget, Next, RunBatch};
+use crate::mailbox::{Next, RunBatch, Runner};
 use crate::shared::Shared;
 
 /// Processes the inputs of one inbox, on a pool's thread or on a sender's.
@@ -22,7 +22,7 @@ pub(crate) trait Worker: Send + 'static {
     const NAME: &'static str;
 
     /// Processes everything in the inbox, or leaves all of it to its owner. Returns `false` once it has finished for good.
-    fn work(&mut self, budget: BlockingBudget) -> bool;
+    fn work(&mut self, runner: Runner) -> bool;
 
     /// When it must run again even if no input arrives.
     fn wakes_at(&self) -> Option<Instant>;
@@ -36,16 +36,16 @@ pub(crate) trait Worker: Send + 'static {
 pub(crate) fn batches_of<W: Worker>(worker: W, shared: &Arc<Shared>) -> RunBatch {
     // Empty once the worker has ended, which frees the inboxes that it holds. The flag says that its last batch has run.
     let slot = Mutex::new(Some((worker, shared.clone(), false)));
-    Box::new(move |budget| {
+    Box::new(move |runner| {
         // The inbox lets one thread in at a time, so this never waits.
         let mut slot = slot.lock().ignore_poison();
         let Some((worker, shared, is_done)) = slot.as_mut() else { return Next::Finished };
-        let batch = || (!*is_done && !shared.is_halted() && worker.work(budget)).then(|| worker.wakes_at());
+        let batch = || (!*is_done && !shared.is_halted() && worker.work(runner)).then(|| worker.wakes_at());
         if let Some(deadline) = contain(shared, W::NAME, batch).flatten() {
             return Next::Wait(deadline);
         }
         *is_done = true;
-        let Some((worker, shared, _)) = slot.take_if(|_| budget == BlockingBudget::Owner) else {
+        let Some((worker, shared, _)) = slot.take_if(|_| runner == Runner::Pool) else {
             return Next::Owner;
         };
         contain(&shared, W::NAME, || worker.end());

@@ -6,8 +6,8 @@
 //!                                          └──────────────────────────────────┘                        └──▶ a pool
 //! ```
 //!
-//! Only entries whose work is [known to be short](crate::inline_apply) are applied in the turn, and it never waits for a sync. So a vote or a
-//! renewal waits for neither.
+//! The turn applies only work that is known to be short, and [lends the machine](crate::loan) for the rest. It never waits for a sync. So a
+//! vote or a renewal waits for neither.
 //!
 //! A sender that finds it idle runs the batch itself ([`crate::combining_lock`]). Clients' writes come in [rounds](crate::open_round). While
 //! an entry is uncommitted, a leader lets the rounds of all members gather for the next one, by the same rule. Commit notices may wait for
@@ -21,13 +21,13 @@
 //! - `CheckBeforeOutput`: the core's invariants are checked after each flush, before that flush's outputs or its read lease leave.
 //! - `DispatchOrder`: a batch that has new entries sends them and starts their sync before it applies earlier ones, so that the two
 //!   overlap. Any other batch applies first, because clients wait for that.
-//! - `ApplyQueueOrder`: the apply thread gets items in the order in which the core emitted them, so an item also waits for the gates of
+//! - `ApplyQueueOrder`: the machine gets items in the order in which the core emitted them, so an item also waits for the gates of
 //!   all earlier ones.
 //! - `OneAnswerPerRequest`: every client request gets exactly one answer, even when the node stops.
 //! - `TimerWritesInOwnEpoch`: a timer's command is proposed only while the core leads, in the epoch in which the timer fired, because
 //!   another leader may have renewed a lease. One that is already appended may still commit; the next leader sees it before it renews.
 //! - `ClientsBeforePeers`: a leader that is about to answer its own clients does so before it sends its peers the commit slot. Its bulk
-//!   frames leave with the next batch, at the latest with the apply thread's report. Control frames never wait.
+//!   frames leave at the end of the turn, or of the next one if this thread applies after the turn. Control frames never wait.
 //! - `NoRetryWithoutClient`: a command whose client has left is not retried, because it could overwrite what that client has since
 //!   written through another member. A command of several clients is [withdrawn](crate::merged) when one of them has left.
 //!   After a [pause](crate::pause), nothing is sent until the ports have had time to notice who has left.
@@ -44,7 +44,7 @@ mod questions;
 mod queueing;
 mod requests;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod unapplied;
 mod waiting_log;
 mod write_memory;
@@ -77,12 +77,12 @@ use self::write_memory::WriteMemory;
 use crate::cluster_time::WallClock;
 use crate::commit_notices::CommitNotices;
 use crate::driven::Driven;
-use crate::inline_apply::InlineCheck;
 use crate::inputs::{
     AppliedReport, ApplyInput, CommandOutcome, CoreInput, DiskInput, Mailboxes, OwnOutcome, WriteReply,
 };
 use crate::instants::Instants;
-use crate::mailbox::BlockingBudget;
+use crate::loan::Lender;
+use crate::mailbox::Runner;
 use crate::open_round::OpenRound;
 use crate::pause::Settling;
 use crate::replies::ProposeError;
@@ -124,15 +124,13 @@ pub(crate) struct CoreThread<P: Driven> {
     clock_wait: ClockWait,
     waiters: Waiters,
     outcomes: Vec<Outcome>,
-    /// The last write that was passed to the disk thread.
-    written: WriteSeq,
     /// Events that wait for a write.
     gated: GateQueue<Event>,
     outbox: Outbox,
     peers: Arc<Peers>,
     mailboxes: Mailboxes<P>,
     shared: Arc<Shared>,
-    /// Items for the apply thread that wait for a write, and the latest write that any item has waited for (`ApplyQueueOrder`).
+    /// Items for the machine that wait for a write, and the latest write that any item has waited for (`ApplyQueueOrder`).
     apply_gated: GateQueue<ApplyInput>,
     apply_gate: WriteSeq,
     commit_times: CommitTimes,
@@ -142,12 +140,12 @@ pub(crate) struct CoreThread<P: Driven> {
     memory_log: Option<MemoryLog<P>>,
     /// The last applied slot.
     applied: Slot,
-    /// Bytes of entries that were passed to the apply thread and are not applied yet.
+    /// Bytes of entries that were passed to the lender and are not applied yet.
     applying_bytes: u64,
     applying_paused: bool,
     /// The encoded command that publishes this member's name and URLs; `None` if the machine stores none.
     publication: Option<Bytes>,
-    can_apply_inline: InlineCheck,
+    lender: Lender,
     lease_reads: bool,
     /// Until the core has been told it.
     quiesce_after: Option<Duration>,
@@ -170,13 +168,15 @@ pub(crate) struct CoreThread<P: Driven> {
     was_role: Role,
     /// Whether the last membership had a voter whose disk was not pinned yet.
     was_bootstrapping: bool,
-    /// Work for the other threads, collected over a batch.
+    /// Work for the log and the machine, collected over a batch.
     disk: Vec<DiskInput<P>>,
     apply: Vec<ApplyInput>,
     /// Empty between batches; kept to reuse its allocation.
     inputs: Vec<CoreInput<P>>,
-    /// The budget of the thread that runs the current batch.
-    budget: BlockingBudget,
+    /// Likewise.
+    reports: Vec<AppliedReport>,
+    /// Who runs the current turn.
+    runner: Runner,
 }
 
 /// Bytes of entries that may wait to be applied before peers' bulk connections are paused, and when to resume.
@@ -201,7 +201,7 @@ pub(crate) struct CoreStart<P: Driven> {
     pub(crate) mailboxes: Mailboxes<P>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) publication: Option<Bytes>,
-    pub(crate) can_apply_inline: InlineCheck,
+    pub(crate) lender: Lender,
     pub(crate) lease_reads: bool,
     /// Takes effect once the group uses the shared connections.
     pub(crate) quiesce_after: Option<Duration>,
@@ -236,7 +236,6 @@ impl<P: Driven> CoreThread<P> {
             clock_wait: ClockWait::default(),
             waiters: Waiters::default(),
             outcomes: Vec::new(),
-            written: WriteSeq::NONE,
             gated: GateQueue::default(),
             outbox: start.outbox,
             peers: start.peers,
@@ -254,7 +253,7 @@ impl<P: Driven> CoreThread<P> {
             publish_at: start.publication.is_some().then_some(Time(0)),
             is_published: start.publication.is_none(),
             publication: start.publication,
-            can_apply_inline: start.can_apply_inline,
+            lender: start.lender,
             lease_reads: start.lease_reads,
             quiesce_after: start.quiesce_after,
             is_started: false,
@@ -270,7 +269,8 @@ impl<P: Driven> CoreThread<P> {
             disk: Vec::new(),
             apply: Vec::new(),
             inputs: Vec::new(),
-            budget: BlockingBudget::Short,
+            reports: Vec::new(),
+            runner: Runner::Sender,
         }
     }
 
@@ -324,6 +324,8 @@ impl<P: Driven> CoreThread<P> {
             CoreInput::LogRead { first, records } => self.step(now, Input::LogRead { first, records }),
             CoreInput::Unreachable { peer } => self.step(now, Input::Unreachable { peer }),
             CoreInput::Applied(report) => self.on_applied(now, report),
+            CoreInput::Returned(upkeep) => self.lender.handle_returned(upkeep),
+            CoreInput::Visit { slot, visit } => self.apply.push(ApplyInput::Visit { slot, visit }),
             CoreInput::Reply(request) => self.step(now, Input::Request(request)),
         }
     }

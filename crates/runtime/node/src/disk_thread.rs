@@ -43,7 +43,7 @@ use crate::combining_lock::Worker;
 use crate::driven::Driven;
 use crate::errors::NodeError;
 use crate::inputs::{CoreInput, DiskInput, HeldFrame, Mailboxes};
-use crate::mailbox::BlockingBudget;
+use crate::mailbox::Runner;
 use crate::scrub::Scrubber;
 use crate::shared::Shared;
 use crate::sync_mode::{JournalEvent, SyncMode};
@@ -155,14 +155,14 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
                 self.count_for_backlogs(&batch.ops);
                 self.submit(&batch.ops)?;
             }
-            self.release(batch.journaled, None, BlockingBudget::Short);
+            self.release(batch.journaled, None, Runner::Sender);
             self.reuse(batch.ops);
             Ok(())
         });
         done.map_err(|error| self.shared.fail(error)).is_ok()
     }
 
-    fn batch(&mut self, inputs: &mut Vec<DiskInput<P>>, budget: BlockingBudget) -> Result<(), NodeError> {
+    fn batch(&mut self, inputs: &mut Vec<DiskInput<P>>, runner: Runner) -> Result<(), NodeError> {
         let Batch { mut ops, has_writes, journaled, must_flush, reads, archive_reads } =
             self.collect(inputs)?;
         // Recovery compacts in the first write, to drop records that are damaged or outdated.
@@ -177,12 +177,12 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
         if is_journaled {
             self.submit(&ops)?;
         }
-        self.release(journaled, None, budget);
+        self.release(journaled, None, runner);
         // The backlog may have added a compaction where the core has written nothing.
         if !is_journaled && (has_writes || must_flush || !ops.is_empty()) {
-            planted!(AnswerBeforeSync => self.release(self.written, None, budget));
+            planted!(AnswerBeforeSync => self.release(self.written, None, runner));
             let synced_at = self.write(&ops)?;
-            self.release(self.written, Some(synced_at), budget);
+            self.release(self.written, Some(synced_at), runner);
         }
         self.reuse(ops);
         for (first, last, bytes_max, reply) in archive_reads {
@@ -257,7 +257,7 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
     }
 
     /// Everything up to write `upto` is durable: releases what waited for that. `now` saves a reading of the clock.
-    fn release(&mut self, upto: WriteSeq, now: Option<Tick>, budget: BlockingBudget) {
+    fn release(&mut self, upto: WriteSeq, now: Option<Tick>, runner: Runner) {
         if upto <= self.gates.durable() {
             return;
         }
@@ -267,19 +267,13 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
         self.gates.open(upto).for_each(|frame| push(&mut self.outbox, &frame));
         // A round writes to the sockets after it has unlocked the routes, which the readers of the peers' answers need.
         scheduler::round(|| self.outbox.flush());
-        if !self.shared.deferred_sync.defer(upto) {
-            self.report(upto, budget);
+        let durable = CoreInput::Durable { upto };
+        if runner == Runner::Sender {
+            return self.mailboxes.core.bring(durable, runner);
         }
-    }
-
-    /// Reports a sync to the core. A pool's thread may block on fsync, so it may also apply small commands inline. A caller with a long
-    /// budget dispatches the follow-up work later.
-    fn report(&self, upto: WriteSeq, budget: BlockingBudget) {
-        let budget = if budget == BlockingBudget::Owner { BlockingBudget::Medium } else { budget };
-        self.mailboxes.core.bring(CoreInput::Durable { upto }, budget);
-        if budget == BlockingBudget::Medium {
-            self.mailboxes.finish(budget);
-        }
+        // This thread has already waited for a sync, so it may also read the few keys of a short entry.
+        self.mailboxes.core.bring(durable, Runner::BlockingSender);
+        self.mailboxes.loan.apply_left();
     }
 
     /// Appends `ops`, and syncs the log itself, with all that it has journaled. Returns when the sync ended.
@@ -347,15 +341,15 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
 impl<P: Driven, D: Disk> Worker for DiskThread<P, D> {
     const NAME: &'static str = "disk";
 
-    fn work(&mut self, budget: BlockingBudget) -> bool {
-        if matches!(budget, BlockingBudget::Short | BlockingBudget::Medium) {
+    fn work(&mut self, runner: Runner) -> bool {
+        if runner == Runner::Sender {
             return self.work_without_blocking();
         }
         let mut inputs = std::mem::take(&mut self.inputs);
         if !self.mailboxes.disk.take_now(&mut inputs) {
             return false;
         }
-        let done = if inputs.is_empty() { Ok(()) } else { self.batch(&mut inputs, budget) };
+        let done = if inputs.is_empty() { Ok(()) } else { self.batch(&mut inputs, runner) };
         self.inputs = inputs;
         self.shared.uses_journal.store(self.is_pinned(), Ordering::Relaxed);
         let done = done.and_then(|()| self.scrub());

@@ -13,7 +13,7 @@ use types::{NodeId, Slot, Wire};
 use crate::audit;
 use crate::driven::Driven;
 use crate::inputs::{CoreInput, Mailboxes, Question, QuestionReply};
-use crate::mailbox::BlockingBudget;
+use crate::mailbox::Runner;
 use crate::shared::{LAG, NOTICE, Notice, POSITION, Shared};
 
 /// Routes each frame on the reader thread of its connection.
@@ -127,7 +127,7 @@ impl<P: Driven> Deliver for FrameRouter<P> {
     ) -> Result<(), FrameError> {
         let inputs = self.route(from, (lane, self.shared.is_leading()), frames)?;
         if !inputs.is_empty() {
-            self.mailboxes.core.bring_all(inputs, bytes, self.mailboxes.core.budget_in_round());
+            self.mailboxes.core.bring_all(inputs, bytes, self.mailboxes.core.runner_in_round());
         }
         Ok(())
     }
@@ -141,19 +141,21 @@ impl<P: Driven> Deliver for FrameRouter<P> {
     ) -> Result<(), FrameError> {
         let is_leading = self.shared.is_leading();
         let inputs = self.route(from, (lane, is_leading), frames)?;
-        if !inputs.is_empty() {
-            let budget = match (lane, is_leading) {
-                // Entries from the leader. This reader may as well write and sync them.
-                (Lane::Bulk, false) => BlockingBudget::Long,
-                // Acknowledgements, which clients wait for.
-                (Lane::Control, true) => BlockingBudget::Medium,
-                // Forwarded commands must not wait for the leader's disk, because followers can commit them without it. Nor must
-                // heartbeats.
-                (Lane::Bulk, true) | (Lane::Control, false) => BlockingBudget::Short,
-            };
-            self.mailboxes.core.post_when_room(lane, inputs, bytes, budget);
-            self.mailboxes.finish(budget);
+        if inputs.is_empty() {
+            return Ok(());
         }
+        let has_entries = lane == Lane::Bulk && !is_leading;
+        let has_acknowledgements = lane == Lane::Control && is_leading;
+        if !has_entries && !has_acknowledgements {
+            // Heartbeats must not wait for a disk. Nor must forwarded commands, which the followers can commit without the leader's.
+            self.mailboxes.core.post_when_room(lane, inputs, bytes, Runner::Sender);
+            return Ok(());
+        }
+        self.mailboxes.core.post_when_room(lane, inputs, bytes, Runner::BlockingSender);
+        // First, or this member's clients would wait for the sync of later entries.
+        self.mailboxes.loan.apply_left();
+        // A follower's reader may as well write and sync the entries. A leader's must go on reading acknowledgements.
+        self.mailboxes.disk.dispatch(if has_entries { Runner::BlockingSender } else { Runner::Sender });
         Ok(())
     }
 }

@@ -365,13 +365,7 @@ impl Handle {
 
     /// The core's status as of its last batch. Cheap. Its membership has replica ids.
     pub fn replication(&self) -> consensus::Status {
-        let published = self.shared.status();
-        let mut status = published.clone();
-        // Under the lock, so that the sync is not taken for that of a later entry.
-        if self.shared.deferred_sync.is_pending() {
-            status.durable = status.last;
-        }
-        drop(published);
+        let mut status = self.shared.status().clone();
         status.leader = status.leader.map(|replica| self.shared.host_of(replica));
         status
     }

@@ -1,9 +1,7 @@
-//! Decides which entries are cheaper to apply inline than to wake the apply thread for.
+//! Decides which entries are cheaper to apply inline than to wake a pool's thread for.
 //!
 //! A command's size does not tell: twenty bytes may delete a million keys. Only commands that name a few single keys qualify
 //! (`docs/decisions/0012-combining-lock.md`).
-
-use std::cell::OnceCell;
 
 use consensus::{Entry, EntryKind};
 use types::{Command, Reader, WallTime, Wire};
@@ -11,8 +9,14 @@ use types::{Command, Reader, WallTime, Wire};
 use crate::binding::Binding;
 use crate::inputs::ApplyInput;
 
-/// [`can_apply_inline`] with its machine's type erased.
-pub(crate) type InlineCheck = fn(&[ApplyInput]) -> bool;
+/// What the turn knows of its machine's type.
+#[derive(Clone, Copy)]
+pub(crate) struct InlineCheck {
+    /// See [`Binding::NEVER_BLOCKS`].
+    pub(crate) never_blocks: bool,
+    /// Whether all inputs together are small enough to apply inline.
+    pub(crate) is_short: fn(&[ApplyInput]) -> bool,
+}
 
 /// How many keys and leases one inline batch may look up.
 const LOOKUPS_MAX: usize = 8;
@@ -27,15 +31,16 @@ const BYTES_PER_LOOKUP: usize = 512;
 /// A larger entry is never applied inline, and is not decoded to find out.
 const ENTRY_BYTES_MAX: usize = 16 << 10;
 
-/// What some entries look up, once it has been counted: that decodes them. `None` if it is too much.
-#[derive(Default)]
-pub(crate) struct Lookups(OnceCell<Option<usize>>);
+impl InlineCheck {
+    pub(crate) fn of<B: Binding>() -> InlineCheck {
+        InlineCheck { never_blocks: B::NEVER_BLOCKS, is_short: is_short::<B> }
+    }
+}
 
-/// Whether all of `inputs` together are small enough to apply inline.
-pub(crate) fn can_apply_inline<B: Binding>(inputs: &[ApplyInput]) -> bool {
+fn is_short<B: Binding>(inputs: &[ApplyInput]) -> bool {
     let lookups = |input: &ApplyInput| match input {
-        ApplyInput::Committed { entries, lookups, .. } => {
-            *lookups.0.get_or_init(|| sum::<B>(entries.iter().map(|it| lookups_of::<B>(&it.entry))))
+        ApplyInput::Committed { entries, .. } => {
+            sum::<B>(entries.iter().map(|it| lookups_of::<B>(&it.entry)))
         }
         ApplyInput::Question(_) => Some(1),
         ApplyInput::Checkpoint(_)
@@ -80,7 +85,7 @@ pub(crate) mod tests {
 
     #[test]
     fn a_few_small_puts_are_inline_however_they_are_spread_over_entries() {
-        let is_inline = can_apply_inline::<ToyBinding>;
+        let is_inline = is_short::<ToyBinding>;
         let puts = |count| (0..count).map(|_| committed(1, put(256))).collect::<Vec<_>>();
         assert!(is_inline(&puts(LOOKUPS_MAX)));
         assert!(!is_inline(&puts(LOOKUPS_MAX + 1)));
@@ -101,7 +106,6 @@ pub(crate) mod tests {
         ApplyInput::Committed {
             first: Slot(slot),
             entries: vec![CommittedEntry { epoch: Epoch::of(1), entry }],
-            lookups: Lookups::default(),
         }
     }
 }

@@ -4,9 +4,8 @@
 //!        clients, readers of peers' connections
 //!                       │ offer / wait for room
 //!                       ▼
-//!     ┌──── pass ──── core ──── pass ────┐
-//!     ▼               ▲  ▲               ▼
-//!    disk ─── bring ──┘  └── bring ─── apply
+//!   disk ◀── writes ── core ── a loan ──▶ the machine's borrower
+//!     └──── Durable ───▶ ◀── Applied, Returned ──┘
 //! ```
 //!
 //! None of the three waits for another, so they cannot deadlock. The queues are still bounded: writes by the core's windows and
@@ -23,8 +22,8 @@ use write_queue::ClosedRound;
 
 use crate::dispatcher::Dispatch;
 use crate::driven::Driven;
-use crate::inline_apply::Lookups;
-use crate::mailbox::{BlockingBudget, Mailbox, Rejected};
+use crate::loan::{Loan, Upkeep};
+use crate::mailbox::{Mailbox, Rejected, Runner};
 use crate::merged::Merged;
 use crate::open_round::{Recipient, RoundWrite};
 use crate::replies::{AdminError, Applied, ReadError};
@@ -49,7 +48,11 @@ pub(crate) enum CoreInput<P: Consensus> {
     Unreachable { peer: NodeId },
     /// Entries have been applied, and are visible to readers.
     Applied(AppliedReport),
-    /// The apply thread answers an event, or the transport has news.
+    /// The machine is back from a [loan](crate::loan).
+    Returned(Upkeep),
+    /// Look at the state when it is at `slot`, or at once.
+    Visit { slot: Option<Slot>, visit: Visit },
+    /// The machine's driver answers an event, or the transport has news.
     Reply(Request),
 }
 
@@ -60,11 +63,13 @@ impl<P: Consensus> CoreInput<P> {
 
     /// Whether it may be no more than news of an entry's progress.
     pub(crate) fn is_progress(&self) -> bool {
-        matches!(self, CoreInput::Recv { .. } | CoreInput::Durable { .. } | CoreInput::Applied(_))
-    }
-
-    pub(crate) fn is_apply_report(&self) -> bool {
-        matches!(self, CoreInput::Applied(_))
+        matches!(
+            self,
+            CoreInput::Recv { .. }
+                | CoreInput::Durable { .. }
+                | CoreInput::Applied(_)
+                | CoreInput::Returned(_)
+        )
     }
 }
 
@@ -137,7 +142,7 @@ pub(crate) enum QuestionReply {
     Peer { to: NodeId, id: u64 },
 }
 
-/// The result of one batch of the apply thread.
+/// The result of applying one batch of entries.
 pub(crate) struct AppliedReport {
     /// The last applied slot.
     pub(crate) upto: Slot,
@@ -185,10 +190,10 @@ pub(crate) struct HeldFrame {
     pub(crate) bytes: Rope,
 }
 
-/// An input of the apply thread. They are handled in order.
+/// An input of the machine's driver. They are handled in order.
 pub(crate) enum ApplyInput {
     /// Entries to apply.
-    Committed { first: Slot, entries: Vec<CommittedEntry>, lookups: Lookups },
+    Committed { first: Slot, entries: Vec<CommittedEntry> },
     /// A checkpoint to take, send, stage or install.
     Checkpoint(Event),
     /// Take a checkpoint now, to free disk space.
@@ -226,14 +231,17 @@ impl<P: Driven> ClientPort for Mailbox<CoreInput<P>> {
 impl<P: Driven> Dispatch for Mailbox<CoreInput<P>> {
     /// Runs the core on the queued requests, or wakes its thread.
     fn dispatch(&self) {
-        Mailbox::dispatch(self, self.budget_in_round());
+        Mailbox::dispatch(self, self.runner_in_round());
     }
 }
 
-/// The core's inbox as the apply, checkpoint and audit threads use it, with the protocol's type erased.
+/// The core's inbox as the machine's borrower and the checkpoint and audit threads use it, with the protocol's type erased.
 pub(crate) trait StatePort: Send + Sync {
     /// Reports a batch.
-    fn applied(&self, report: AppliedReport, budget: BlockingBudget);
+    fn applied(&self, report: AppliedReport);
+
+    /// Ends a loan, with the reports that have not been sent.
+    fn returned(&self, reports: Vec<AppliedReport>, upkeep: Upkeep);
 
     /// Answers an event.
     fn reply(&self, answer: Request);
@@ -246,8 +254,13 @@ pub(crate) trait StatePort: Send + Sync {
 }
 
 impl<P: Driven> StatePort for Mailbox<CoreInput<P>> {
-    fn applied(&self, report: AppliedReport, budget: BlockingBudget) {
-        self.bring(CoreInput::Applied(report), budget);
+    fn applied(&self, report: AppliedReport) {
+        self.bring(CoreInput::Applied(report), Runner::Sender);
+    }
+
+    fn returned(&self, reports: Vec<AppliedReport>, upkeep: Upkeep) {
+        let reports = reports.into_iter().map(CoreInput::Applied);
+        self.bring_all(reports.chain([CoreInput::Returned(upkeep)]), 0, Runner::Sender);
     }
 
     fn reply(&self, answer: Request) {
@@ -263,27 +276,15 @@ impl<P: Driven> StatePort for Mailbox<CoreInput<P>> {
     }
 }
 
-/// The inboxes of a node's threads.
+/// Where a node's threads find their work.
 pub(crate) struct Mailboxes<P: Consensus> {
     pub(crate) core: Arc<Mailbox<CoreInput<P>>>,
     pub(crate) disk: Arc<Mailbox<DiskInput<P>>>,
-    pub(crate) apply: Arc<Mailbox<ApplyInput>>,
-}
-
-impl<P: Consensus> Mailboxes<P> {
-    /// Dispatches the work that a batch with this budget has passed on, and the work that follows from it.
-    pub(crate) fn finish(&self, budget: BlockingBudget) {
-        match budget {
-            BlockingBudget::Nothing | BlockingBudget::Owner | BlockingBudget::Short => {}
-            BlockingBudget::Medium => drop(self.apply.dispatch(budget)),
-            // Not `||`, because both must run. Applying comes first, or this member's clients would wait for the sync of later entries.
-            BlockingBudget::Long => while self.apply.dispatch(budget) | self.disk.dispatch(budget) {},
-        }
-    }
+    pub(crate) loan: Arc<Loan>,
 }
 
 impl<P: Consensus> Clone for Mailboxes<P> {
     fn clone(&self) -> Self {
-        Mailboxes { core: self.core.clone(), disk: self.disk.clone(), apply: self.apply.clone() }
+        Mailboxes { core: self.core.clone(), disk: self.disk.clone(), loan: self.loan.clone() }
     }
 }

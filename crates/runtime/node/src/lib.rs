@@ -1,16 +1,17 @@
 //! Drives one replica with real threads, disks and sockets.
 //!
 //! ```text
-//!   front-ends ──▶ open round ───▶ core thread ──▶ disk thread ──▶ gated messages ──▶ peers
-//!                                     │  ▲             └─ Durable ─┘
-//!                                     ▼  └── Applied
-//!                                 apply thread ──▶ results, events, applied slot ──▶ front-ends
+//!   front-ends ──▶ open round ──▶ the turn: step · send · apply · answer ──▶ front-ends, peers
+//!                                  │  ▲                │  ▲
+//!                                  ▼  Durable          ▼  Returned
+//!                               disk thread         a pool, for long work
 //! ```
 //!
-//! Each of the three "threads" is a worker with an inbox. A pool of the [`scheduler`] runs it, or a sender that finds it idle.
+//! The core thread, which runs the turn, and the disk thread are workers with an inbox. A pool of the [`scheduler`] runs each, or a sender
+//! that finds it idle.
 //!
 //! The node runs any [`state_machine::StateMachine`] that has a [`Binding`]. The core thread is generic over the protocol only, and the
-//! apply thread over the machine only.
+//! machine's driver over the machine only.
 //!
 //! Invariants:
 //! - `GatedOutput`: an output that names a write is held until that write is synced.
@@ -19,7 +20,6 @@
 
 mod address_file;
 mod applied_mark;
-mod apply_thread;
 mod audit;
 mod backlog;
 mod binding;
@@ -33,7 +33,6 @@ mod commit_notices;
 mod config;
 mod connections;
 mod core_thread;
-mod deferred_sync;
 mod digests;
 mod disk_thread;
 mod dispatcher;
@@ -49,6 +48,8 @@ mod inputs;
 mod instants;
 mod invariant_record;
 mod join;
+mod loan;
+mod machine_driver;
 mod mailbox;
 mod member;
 mod member_file;

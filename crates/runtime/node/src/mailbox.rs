@@ -11,9 +11,8 @@
 //! - The node's own workers `post`, which never blocks. What they post is bounded by their input.
 //! - The reader of a group's own connection uses `post_when_room`, so TCP slows the peer down. Nothing waits for a reader.
 //! - Clients `offer`, and are refused at once when the inbox is full.
-//! - A sender that finds the worker idle runs it, if the sender's [`BlockingBudget`] suffices: a wake-up takes longer than most work.
-//!   Such a sender is a *combiner*. Nobody ever waits for a running worker, so a worker may combine for another.
-//! - A combiner whose budget also covers the follow-up work uses `pass`, which wakes no thread, and then calls `dispatch`.
+//! - A sender that brings an item runs the worker if it is idle, because a wake-up takes longer than most work. Such a sender is a *combiner*.
+//!   Nobody ever waits for a running worker, so a worker may combine for another.
 //! - `OwnerGetsLeftovers`: whatever a combiner leaves in the inbox is queued for the worker's pool, its *owner*.
 
 use std::sync::{Condvar, Mutex, MutexGuard, OnceLock};
@@ -22,19 +21,15 @@ use std::time::{Duration, Instant};
 use consensus::Lane;
 use types::sync::IgnorePoison;
 
-/// How long a thread may block while it runs a worker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum BlockingBudget {
-    /// It runs no worker, because others wait for it and there are threads to spare.
-    Nothing,
-    /// The thread of a pool. It does all of its own worker's work, and of another's only what never blocks.
-    Owner,
-    /// Only work that never blocks.
-    Short,
-    /// Also a few keys that may have to be read from a disk ([`crate::inline_apply`]).
-    Medium,
-    /// Also disk writes and long work.
-    Long,
+/// Who runs a worker's batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Runner {
+    /// A thread of the worker's pool. A sender that names it leaves the batch to that pool.
+    Pool,
+    /// A sender that others wait for, so it does only work that never blocks.
+    Sender,
+    /// A sender that may wait for a disk.
+    BlockingSender,
 }
 
 /// What follows a batch.
@@ -47,8 +42,8 @@ pub(crate) enum Next {
     Finished,
 }
 
-/// Runs one batch of a worker within a budget.
-pub(crate) type RunBatch = Box<dyn Fn(BlockingBudget) -> Next + Send + Sync>;
+/// Runs one batch of a worker.
+pub(crate) type RunBatch = Box<dyn Fn(Runner) -> Next + Send + Sync>;
 
 /// A worker's pool and timer. Neither method blocks.
 pub(crate) trait Owner: Send + Sync {
@@ -84,8 +79,8 @@ pub(crate) struct Mailbox<T> {
 
 struct Attached {
     run: RunBatch,
-    /// The least budget of a combiner; `None` if only the owner runs it.
-    needs: Option<BlockingBudget>,
+    /// Whether the timers' thread may run it.
+    never_blocks: bool,
     owner: Box<dyn Owner>,
 }
 
@@ -139,9 +134,9 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// Queues the worker's first batch. Later ones may be run by senders with at least the budget `needs`.
-    pub(crate) fn start(&self, run: RunBatch, needs: Option<BlockingBudget>, owner: Box<dyn Owner>) {
-        assert!(self.worker.set(Attached { run, needs, owner }).is_ok(), "an inbox has one worker");
+    /// Queues the worker's first batch.
+    pub(crate) fn start(&self, run: RunBatch, never_blocks: bool, owner: Box<dyn Owner>) {
+        assert!(self.worker.set(Attached { run, never_blocks, owner }).is_ok(), "an inbox has one worker");
         let mut inner = self.lock();
         inner.state = State::Idle;
         self.queue_if_idle(inner);
@@ -161,33 +156,26 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// As `post_all`, but a sender whose budget suffices wakes no thread. It must call `dispatch` afterwards.
-    pub(crate) fn pass(&self, items: impl IntoIterator<Item = T>, budget: BlockingBudget) {
+    /// As `post_all`, but it wakes no thread. The caller must [`dispatch`](Mailbox::dispatch) afterwards.
+    pub(crate) fn pass(&self, items: impl IntoIterator<Item = T>) {
         let mut inner = self.lock();
         if !inner.closed {
             inner.items.extend(items);
-            if !self.admits(budget) {
-                self.queue_if_idle(inner);
-            }
         }
     }
 
-    /// As `post`, but if the worker is idle and `budget` suffices, the caller runs the batch.
-    pub(crate) fn bring(&self, item: T, budget: BlockingBudget) {
-        let mut inner = self.lock();
-        if !inner.closed {
-            inner.items.push(item);
-            self.combine(inner, budget);
-        }
+    /// As `post`, but if the worker is idle, `runner` runs the batch.
+    pub(crate) fn bring(&self, item: T, runner: Runner) {
+        self.bring_all([item], 0, runner);
     }
 
     /// As `bring`, for items that take `weight` bytes. It never waits for room: far beyond the limit, they are dropped.
-    pub(crate) fn bring_all(&self, items: impl IntoIterator<Item = T>, weight: u64, budget: BlockingBudget) {
+    pub(crate) fn bring_all(&self, items: impl IntoIterator<Item = T>, weight: u64, runner: Runner) {
         let mut inner = self.lock();
         if !inner.closed && (weight == 0 || inner.weight / 4 < self.weight_max) {
             inner.weight += weight;
             inner.items.extend(items);
-            self.combine(inner, budget);
+            self.combine(inner, runner);
         }
     }
 
@@ -198,7 +186,7 @@ impl<T> Mailbox<T> {
         lane: Lane,
         items: impl IntoIterator<Item = T>,
         weight: u64,
-        budget: BlockingBudget,
+        runner: Runner,
     ) -> bool {
         let mut inner = self.lock();
         let paused = |inner: &Inner<T>| inner.paused && lane == Lane::Bulk;
@@ -210,7 +198,7 @@ impl<T> Mailbox<T> {
         }
         inner.weight += weight;
         inner.items.extend(items);
-        self.combine(inner, budget);
+        self.combine(inner, runner);
         true
     }
 
@@ -241,17 +229,17 @@ impl<T> Mailbox<T> {
     }
 
     /// Processes the queued items on this thread, or leaves them to the owner. Returns whether this thread ran the worker.
-    pub(crate) fn dispatch(&self, budget: BlockingBudget) -> bool {
+    pub(crate) fn dispatch(&self, runner: Runner) -> bool {
         let inner = self.lock();
-        !inner.items.is_empty() && self.combine(inner, budget)
+        !inner.items.is_empty() && self.combine(inner, runner)
     }
 
-    /// The budget of a thread that all groups share: a connection's reader, the journal's thread, or the one that dispatches clients'
+    /// The runner for a thread that all groups share: a connection's reader, the journal's thread, or the one that dispatches clients'
     /// requests. It asks once for each group that it serves.
-    pub(crate) fn budget_in_round(&self) -> BlockingBudget {
+    pub(crate) fn runner_in_round(&self) -> Runner {
         match self.worker.get() {
-            Some(worker) if worker.owner.relieves_round() => BlockingBudget::Nothing,
-            _ => BlockingBudget::Short,
+            Some(worker) if worker.owner.relieves_round() => Runner::Pool,
+            _ => Runner::Sender,
         }
     }
 
@@ -259,7 +247,7 @@ impl<T> Mailbox<T> {
     pub(crate) fn run_queued(&self) -> bool {
         let Some(worker) = self.worker.get() else { return false };
         self.lock().state = State::Running;
-        let next = (worker.run)(BlockingBudget::Owner);
+        let next = (worker.run)(Runner::Pool);
         self.settle(&mut self.lock(), next, worker)
     }
 
@@ -274,8 +262,8 @@ impl<T> Mailbox<T> {
         };
         if deadline > Instant::now() {
             set_alarm(&mut inner, worker);
-        } else if self.admits(BlockingBudget::Owner) {
-            self.combine(inner, BlockingBudget::Short);
+        } else if worker.never_blocks {
+            self.combine(inner, Runner::Sender);
         } else {
             self.queue_if_idle(inner);
         }
@@ -342,11 +330,6 @@ impl<T> Mailbox<T> {
         self.take_now(&mut Vec::new());
     }
 
-    /// Whether a sender with this budget may run the worker.
-    pub(crate) fn admits(&self, budget: BlockingBudget) -> bool {
-        self.worker.get().and_then(|worker| worker.needs).is_some_and(|needs| budget >= needs)
-    }
-
     fn queue_if_idle(&self, mut inner: MutexGuard<'_, Inner<T>>) {
         if let (State::Idle, Some(worker)) = (inner.state, self.worker.get()) {
             inner.state = State::Queued;
@@ -357,8 +340,9 @@ impl<T> Mailbox<T> {
 
     /// Runs the worker if it is idle, and returns whether it did. A thread that is already running it checks the inbox again before it
     /// stops, so the caller can leave its items to that one.
-    fn combine<'a>(&'a self, mut inner: MutexGuard<'a, Inner<T>>, budget: BlockingBudget) -> bool {
-        let (State::Idle, true, Some(worker)) = (inner.state, self.admits(budget), self.worker.get()) else {
+    fn combine<'a>(&'a self, mut inner: MutexGuard<'a, Inner<T>>, runner: Runner) -> bool {
+        let (State::Idle, false, Some(worker)) = (inner.state, runner == Runner::Pool, self.worker.get())
+        else {
             self.queue_if_idle(inner);
             return false;
         };
@@ -367,7 +351,7 @@ impl<T> Mailbox<T> {
         for _ in 0..BATCHES_MAX {
             inner.is_taken = false;
             drop(inner);
-            next = (worker.run)(budget.max(BlockingBudget::Short));
+            next = (worker.run)(runner);
             inner = self.lock();
             if inner.items.is_empty() || !inner.is_taken || next == Next::Owner {
                 break;

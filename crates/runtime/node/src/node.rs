@@ -24,7 +24,6 @@ use transport::{Acceptor, Listening, Outbox, Peers};
 use types::SessionId;
 
 use crate::address_file;
-use crate::apply_thread::{ApplyStart, Audits};
 use crate::audit::{AuditSchedule, Auditor};
 use crate::binding::Binding;
 use crate::bootstrap;
@@ -40,8 +39,10 @@ use crate::first_version;
 use crate::frame_router::FrameRouter;
 use crate::handle::{Handle, MachineHandle};
 use crate::identify::{Identified, identify};
-use crate::inputs::{ClientInput, ClientPort, DiskInput, Mailboxes};
-use crate::mailbox::{BlockingBudget, Mailbox};
+use crate::inputs::{ClientInput, ClientPort, CoreInput, DiskInput, Mailboxes};
+use crate::loan::{Lender, Loan};
+use crate::machine_driver::{ApplyStart, Audits};
+use crate::mailbox::Mailbox;
 use crate::member::Publication;
 use crate::member_file::MemberIdentity;
 use crate::old_disk;
@@ -283,14 +284,15 @@ fn launch<P: Driven>(
         shared.leadership(leader, leading); // some protocols know their leader without an election
     }
 
+    let core_inbox = Arc::new(Mailbox::new(CORE_BYTES_MAX, CORE_ITEMS_MAX));
     let mailboxes = Mailboxes::<P> {
-        core: Arc::new(Mailbox::new(CORE_BYTES_MAX, CORE_ITEMS_MAX)),
+        core: core_inbox.clone(),
         disk: Arc::new(Mailbox::new(0, 0)),
-        apply: Arc::new(Mailbox::new(0, 0)),
+        loan: Loan::new(core_inbox.clone(), shared.clone()),
     };
     let disk_inbox = mailboxes.disk.clone();
     shared.tap.inboxes.get_or_init(|| Inboxes {
-        apply: mailboxes.apply.clone(),
+        visit: Box::new(move |slot, visit| core_inbox.post(CoreInput::Visit { slot, visit })),
         disk: Box::new(move |request| disk_inbox.post(DiskInput::Tap(request))),
     });
     let Connections { peers, acceptor, peer_rpc } =
@@ -306,29 +308,6 @@ fn launch<P: Driven>(
     planted!(SlowWritesAreRepeated => let submitter_config = crate::planted::repeating_slow_commands(submitter_config));
     let submitter = Submitter::new(session, submitter_config);
     let open_round = open_round_for(config, &scheduler);
-    let core_thread = CoreThread::new(CoreStart {
-        core,
-        out,
-        heartbeat_interval: config.heartbeat_interval,
-        submitter,
-        open_round: open_round.clone(),
-        outbox: Outbox::new(peers.clone()),
-        peers: peers.clone(),
-        mailboxes: mailboxes.clone(),
-        shared: shared.clone(),
-        publication: (state.publish)(Publication {
-            id,
-            name: config.name.clone(),
-            client_urls: config.client_urls.clone(),
-        }),
-        can_apply_inline: state.can_apply_inline,
-        memory_log,
-        quiesce_after: (config.groups_quiesce && config.quiesce_after.is_none())
-            .then(|| config.election_timeout * IDLE_TIMEOUTS),
-        lease_reads: config.lease_reads == LeaseReads::On
-            && P::CAPABILITIES.reads.contains(&ReadLevel::Lease),
-    });
-
     let workers = Workers { scheduler, shared: shared.clone() };
     let checkpoints = Checkpoints::start(
         staged,
@@ -356,13 +335,36 @@ fn launch<P: Driven>(
     let apply_start = ApplyStart {
         checkpoints,
         session,
-        inbox: mailboxes.apply.clone(),
         core: mailboxes.core.clone(),
         peers: peers.clone(),
         shared: shared.clone(),
         audits: (config.scrub_bytes_per_second > 0).then_some(audits),
         path: state_path,
     };
+    let machine = (state.start_applying)(apply_start);
+    let core_thread = CoreThread::new(CoreStart {
+        core,
+        out,
+        heartbeat_interval: config.heartbeat_interval,
+        submitter,
+        open_round: open_round.clone(),
+        outbox: Outbox::new(peers.clone()),
+        peers: peers.clone(),
+        mailboxes: mailboxes.clone(),
+        shared: shared.clone(),
+        publication: (state.publish)(Publication {
+            id,
+            name: config.name.clone(),
+            client_urls: config.client_urls.clone(),
+        }),
+        lender: Lender::new(machine, state.inline, mailboxes.loan.clone(), workers.scheduler.clone()),
+        memory_log,
+        quiesce_after: (config.groups_quiesce && config.quiesce_after.is_none())
+            .then(|| config.election_timeout * IDLE_TIMEOUTS),
+        lease_reads: config.lease_reads == LeaseReads::On
+            && P::CAPABILITIES.reads.contains(&ReadLevel::Lease),
+    });
+
     let port: Arc<dyn ClientPort> = mailboxes.core.clone();
     let handle = Handle::new(shared.clone(), port.clone(), open_round, peers.clone(), peer_rpc.clone());
     // If a later step fails, dropping this stops what has been started.
@@ -378,8 +380,8 @@ fn launch<P: Driven>(
         }
     });
     node.on_stop(move || auditor.stop());
-    (state.start_applying)(apply_start, &workers);
-    node.stop_worker(&mailboxes.apply);
+    let loan = mailboxes.loan.clone();
+    node.on_stop(move || loan.end());
     let outbox = Outbox::new(peers.clone());
     match log {
         AnyLog::Real(log, mode) => {
@@ -390,7 +392,7 @@ fn launch<P: Driven>(
     }
     node.stop_worker(&mailboxes.disk);
     let accepting = accept(&mut node, (acceptor, peers), listeners, config.group.is_some());
-    workers.start(core_thread, &mailboxes.core, Class::Core, Some(BlockingBudget::Owner));
+    workers.start(core_thread, &mailboxes.core, Class::Core);
     let core = mailboxes.core.clone();
     node.on_stop(move || {
         core.close();
@@ -453,7 +455,7 @@ fn start_disk<P: Driven, D: Disk + Send + 'static>(
 ) {
     let disk =
         DiskThread::new(log, outbox, mailboxes.clone(), workers.shared.clone(), scrub_bytes_per_second, path);
-    workers.start(disk, &mailboxes.disk, Class::Disk, Some(BlockingBudget::Short));
+    workers.start(disk, &mailboxes.disk, Class::Disk);
 }
 
 /// The core's configuration, common to all protocols.

@@ -10,7 +10,7 @@ use types::sync::lock;
 use crate::combining_lock::{Worker, batches_of};
 use crate::config::Config;
 use crate::errors::StartError;
-use crate::mailbox::{BlockingBudget, Mailbox, Owner};
+use crate::mailbox::{Mailbox, Owner};
 use crate::open_round::OpenRound;
 use crate::shared::Shared;
 use crate::shares::log_writers_max;
@@ -68,13 +68,12 @@ pub(crate) fn open_round_for(config: &Config, scheduler: &Arc<Scheduler>) -> Arc
 }
 
 impl Workers {
-    /// Runs `worker` on the items of `inbox` until that is closed. Senders with at least the budget `needs` may run it themselves.
+    /// Runs `worker` on the items of `inbox` until that is closed.
     pub(crate) fn start<T: Send + 'static>(
         &self,
         worker: impl Worker,
         inbox: &Arc<Mailbox<T>>,
         class: Class,
-        needs: Option<BlockingBudget>,
     ) {
         let weak = Arc::downgrade(inbox);
         let owner = Scheduled {
@@ -83,7 +82,7 @@ impl Workers {
             timer: self.scheduler.timer(weak.clone()),
             inbox: weak,
         };
-        inbox.start(batches_of(worker, &self.shared), needs, Box::new(owner));
+        inbox.start(batches_of(worker, &self.shared), class == Class::Core, Box::new(owner));
     }
 }
 

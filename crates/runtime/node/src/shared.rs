@@ -22,7 +22,6 @@ use types::{NodeId, Now, Time};
 
 use crate::cluster_time::WallClock;
 use crate::core_thread::Congestion;
-use crate::deferred_sync::DeferredSync;
 use crate::digests::Digests;
 use crate::errors::NodeError;
 use crate::handle::Health;
@@ -115,16 +114,15 @@ pub(crate) struct Shared {
     pub(crate) version: AtomicU8,
     pub(crate) member_version: Arc<MemberVersion>,
     pub(crate) pauses: Arc<crate::PauseSignal>,
-    /// Whether the apply thread writes a checkpoint when it ends.
+    /// Whether the machine is saved in a checkpoint when it ends.
     pub(crate) checkpoints_at_end: AtomicBool,
     pub(crate) digests: Digests,
     pub(crate) tap: Tap,
     pub(crate) views: Views,
     pub(crate) read_lease: ReadLease,
-    pub(crate) deferred_sync: DeferredSync,
     /// Whether the log's last batch could use the journal. It is a hint as to which thread should run the next one.
     pub(crate) uses_journal: AtomicBool,
-    /// Set by the apply thread when it starts.
+    /// Set by the machine's driver when it starts.
     pub(crate) timers: OnceLock<Arc<dyn Answers>>,
     /// Whether this member is a learner in the configuration in force.
     pub(crate) is_learner: AtomicBool,
@@ -182,7 +180,6 @@ impl Shared {
             tap: Tap::default(),
             views: Views::default(),
             read_lease: ReadLease::default(),
-            deferred_sync: DeferredSync::default(),
             uses_journal: AtomicBool::new(false),
             is_learner: AtomicBool::new(false),
             has_old_disk: AtomicBool::new(false),

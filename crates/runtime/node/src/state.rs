@@ -6,26 +6,24 @@ use std::sync::Arc;
 use bytes::Bytes;
 use disk::{StateEngine, is_damage};
 use encryption::Keyring;
-use scheduler::Class;
 use sim_hooks::reached;
 use state_machine::{Applier, Fatal, Header, InstallError, StateMachine, Version};
 use types::with_sources;
 use types::{Epoch, NodeId, Slot};
 
-use crate::apply_thread::{ApplyStart, ApplyThread, MEMORY_ENTRY_BYTES_MAX, applied_members};
 use crate::binding::{Binding, Source, encode_checked};
 use crate::checkpoint_file::CheckpointFile;
 use crate::errors::StartError;
-use crate::inline_apply::{InlineCheck, can_apply_inline};
-use crate::mailbox::BlockingBudget;
+use crate::inline_apply::InlineCheck;
+use crate::loan::Apply;
+use crate::machine_driver::{ApplyStart, MEMORY_ENTRY_BYTES_MAX, MachineDriver, applied_members};
 use crate::member::{AppliedMembers, Publication};
 use crate::recovery::IntactLog;
-use crate::scheduling::Workers;
 use crate::staging::{self, Staged};
 use crate::state_store::StateStore;
 
-/// Starts the worker that applies entries.
-type StartApplying = Box<dyn FnOnce(ApplyStart, &Workers)>;
+/// Makes the machine's driver.
+type StartApplying = Box<dyn FnOnce(ApplyStart) -> Box<dyn Apply>>;
 
 /// An open state of any machine.
 pub(crate) struct State {
@@ -35,7 +33,7 @@ pub(crate) struct State {
     pub(crate) time: types::WallTime,
     /// `None` while the state waits for a checkpoint.
     pub(crate) members: Option<AppliedMembers>,
-    pub(crate) can_apply_inline: InlineCheck,
+    pub(crate) inline: InlineCheck,
     /// `None` if the machine needs no smaller entries than the core makes.
     pub(crate) entry_bytes_max: Option<u64>,
     /// [`Binding::publish`] and [`Binding::alarm`], encoded.
@@ -111,19 +109,11 @@ impl<B: Binding> OpenState for Opener<B> {
             version: applier.version(),
             time: applier.time(),
             members,
-            can_apply_inline: can_apply_inline::<B>,
+            inline: InlineCheck::of::<B>(),
             entry_bytes_max: B::NEVER_BLOCKS.then_some(MEMORY_ENTRY_BYTES_MAX),
             publish: |member| B::publish(member).as_ref().map(encode_checked),
             alarm: |member| B::alarm(member).as_ref().map(encode_checked),
-            start_applying: Box::new(move |start, workers| {
-                let inbox = start.inbox.clone();
-                workers.start(
-                    ApplyThread::new(binding, applier, start),
-                    &inbox,
-                    Class::Apply,
-                    Some(if B::NEVER_BLOCKS { BlockingBudget::Short } else { BlockingBudget::Medium }),
-                );
-            }),
+            start_applying: Box::new(move |start| Box::new(MachineDriver::new(binding, applier, start))),
         })
     }
 }

@@ -30,7 +30,7 @@ pub struct Summary {
 
 types::wire_fields! { Summary { slot, time, action, keys, user, client } }
 
-/// Finds the mass changes among the entries that a machine applies. It runs on the apply thread, so it must be quick.
+/// Finds the mass changes among the entries that a machine applies. It holds up the next entry, so it must be quick.
 pub trait Summarizer<M: StateMachine>: Send {
     /// Whether an entry must be applied as a batch of its own, so that the states before and after it can be compared.
     fn stands_alone(&self, _entry: &Content) -> bool {

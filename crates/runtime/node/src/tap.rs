@@ -13,8 +13,6 @@ use tokio::sync::{Notify, oneshot, watch};
 use types::sync::lock;
 use types::{Epoch, Slot, Wire};
 
-use crate::inputs::ApplyInput;
-use crate::mailbox::Mailbox;
 use crate::summaries::{RecentSummaries, Summarizers, Summary};
 use crate::views::Checkpoint;
 
@@ -92,7 +90,7 @@ pub(crate) enum LogRequest {
     Mirrored { slot: Slot, bytes_max: u64 },
 }
 
-/// Runs on the apply thread between two entries. Its argument takes a checkpoint.
+/// Runs between two entries. Its argument takes a checkpoint.
 pub(crate) type Visit = Box<dyn FnOnce(&dyn Fn() -> Result<Checkpoint, Fatal>) + Send>;
 
 /// The visits that wait for their slots.
@@ -115,7 +113,7 @@ impl Visits {
     }
 }
 
-/// What handles share with the disk thread and the apply thread.
+/// What handles share with the disk thread and the machine's driver.
 #[derive(Default)]
 pub(crate) struct Tap {
     pub(crate) settings: Archiving,
@@ -132,7 +130,7 @@ pub(crate) struct Tap {
 }
 
 pub(crate) struct Inboxes {
-    pub(crate) apply: Arc<Mailbox<ApplyInput>>,
+    pub(crate) visit: Box<dyn Fn(Option<Slot>, Visit) + Send + Sync>,
     pub(crate) disk: Box<dyn Fn(LogRequest) + Send + Sync>,
 }
 

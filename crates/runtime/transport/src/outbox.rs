@@ -36,6 +36,12 @@ impl Outbox {
         }
     }
 
+    /// Whether no frame has been added since the last [`flush`](Outbox::flush).
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.is_empty
+    }
+
     /// Sends everything, control frames first. Frames for nodes that are not peers, or no longer, go nowhere.
     #[inline]
     pub fn flush(&mut self) {
@@ -47,7 +53,7 @@ impl Outbox {
     /// Sends the control frames, and keeps the others for the next flush.
     #[inline]
     pub fn flush_control(&mut self) {
-        if !self.is_empty {
+        if !self.is_empty() {
             self.send(Lane::Control);
         }
     }

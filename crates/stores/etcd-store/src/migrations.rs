@@ -1,6 +1,6 @@
 //! Schedules the move of large values out of their pairs, after an upgrade.
 //!
-//! The apply thread moves them in short steps. Each value is written once more before a merge frees its old place, so the steps pause
+//! The node moves them in short steps. Each value is written once more before a merge frees its old place, so the steps pause
 //! while the engine is behind or the disk is short.
 
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Schedules the removal of compacted revisions.
 //!
-//! The apply thread removes them, and writes wait meanwhile. So it works in short steps with pauses, and speeds up only as history
+//! The node removes them, and writes wait meanwhile. So it works in short steps with pauses, and speeds up only as history
 //! grows or while a defragmentation waits.
 
 use std::time::Duration;

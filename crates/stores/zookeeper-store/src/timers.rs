@@ -1,4 +1,4 @@
-//! The leader's timers, on a clock that stands still while the apply thread is stalled.
+//! The leader's timers, on a clock that stands still while the machine is stalled.
 //!
 //! A replica is locked for most kinds of entry, so a member that stalls in one does not hear its clients' pings. That time must not count
 //! against their sessions. The timers are due at least once a second, so a stall shows as a timer that fires late.

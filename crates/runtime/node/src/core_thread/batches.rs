@@ -16,7 +16,8 @@ use super::CoreThread;
 use crate::combining_lock::Worker;
 use crate::driven::Driven;
 use crate::inputs::CoreInput;
-use crate::mailbox::BlockingBudget;
+use crate::loan::Place;
+use crate::mailbox::Runner;
 
 /// How often reads and writes that wait for entries to be applied are checked for timeouts.
 const READ_EXPIRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -49,27 +50,28 @@ impl<P: Driven> CoreThread<P> {
         }
     }
 
-    /// Takes the reports of the entries that the last batch has applied inline, which saves a turn through the combining lock.
-    fn take_inline_reports(&mut self, now: Now, inputs: &mut Vec<CoreInput<P>>) {
-        if self.applying_bytes == 0 {
-            return;
-        }
-        self.mailboxes.core.take_if(inputs, |inputs| inputs.iter().all(CoreInput::is_apply_report));
-        if !inputs.is_empty() && !self.shared.is_halted() {
+    /// Applies what is committed, or lends the machine for it. Then it sends the bulk frames that have waited (`ClientsBeforePeers`).
+    pub(super) fn apply_and_answer(&mut self, mut now: Now, inputs: &mut Vec<CoreInput<P>>) {
+        let place = loop {
+            let place = self.lender.apply(now.mono, self.runner, &mut self.reports);
+            if self.shared.is_halted() {
+                return;
+            }
+            if self.reports.is_empty() {
+                break place;
+            }
             // Only a write's trace and the queue would notice how long the applying took.
-            let now = if self.writes() > 0 { self.shared.clock.now_with(&mut self.wall) } else { now };
+            if self.writes() > 0 {
+                now = self.shared.clock.now_with(&mut self.wall);
+            }
+            inputs.extend(self.reports.drain(..).map(CoreInput::Applied));
             self.run_batch(now, inputs);
+        };
+        let is_about_to_answer =
+            place == Some(Place::AfterTurn) && self.was_leading && self.waiters.writes() > 0;
+        if !is_about_to_answer {
+            self.outbox.flush();
         }
-        inputs.clear();
-    }
-
-    /// Whether the report of the running sync would only be noted (`AwaitedSyncIsReported`).
-    fn may_defer_sync(&self) -> bool {
-        self.written > self.gated.durable()
-            && self.gated.is_empty()
-            && self.apply_gated.is_empty()
-            && self.is_serving()
-            && !self.core.needs_flush_after(&Input::Durable { upto: self.written })
     }
 
     fn is_serving(&self) -> bool {
@@ -86,7 +88,7 @@ impl<P: Driven> CoreThread<P> {
         if self.needs_flush || self.submitter.has_due() {
             return false;
         }
-        self.dispatch(now); // what has waited for a sync, or for clients' answers (`ClientsBeforePeers`)
+        self.dispatch(now); // what has waited for a sync
         self.publish_status(self.core.status());
         true
     }
@@ -143,24 +145,18 @@ impl<P: Driven> CoreThread<P> {
 impl<P: Driven> Worker for CoreThread<P> {
     const NAME: &'static str = "core";
 
-    fn work(&mut self, budget: BlockingBudget) -> bool {
+    fn work(&mut self, runner: Runner) -> bool {
         if !std::mem::replace(&mut self.is_started, true) {
             self.first_batch();
         }
         let mut inputs = std::mem::take(&mut self.inputs);
         let is_open = self.mailboxes.core.take_now(&mut inputs);
         if is_open {
-            self.budget = budget;
+            self.runner = runner;
             let now = self.shared.clock.now_with(&mut self.wall);
             self.instants.renew(self.shared.clock, now.mono);
-            if let Some(upto) = self.shared.deferred_sync.take() {
-                self.on_durable(now, upto);
-            }
             self.run_batch(now, &mut inputs);
-            self.take_inline_reports(now, &mut inputs);
-            if self.may_defer_sync() {
-                self.shared.deferred_sync.allow(self.written);
-            }
+            self.apply_and_answer(now, &mut inputs);
             if !self.applying_paused {
                 self.peers.grant_credit();
             }
@@ -184,6 +180,7 @@ impl<P: Driven> Worker for CoreThread<P> {
             self.publish_at,
             self.restart_gate.deadline(),
             self.log_cache.deadline(),
+            self.lender.deadline(),
             awaiting_apply,
         ];
         let never = Time(u64::MAX);
@@ -196,6 +193,7 @@ impl<P: Driven> Worker for CoreThread<P> {
         // Handles outlive the replica, and must not go on reading by its lease. The core may be broken, so it is not asked for a slot.
         self.shared.read_lease.publish(None, Slot(u64::MAX));
         self.mailboxes.core.discard();
+        self.lender.end();
         self.waiters.stop(&self.peers); // admitted writes get the same answer when their reply is dropped
     }
 }

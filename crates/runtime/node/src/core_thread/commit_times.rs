@@ -6,7 +6,7 @@ use types::{Slot, Time};
 
 use crate::inputs::ApplyInput;
 
-/// For each run of entries that waits to be applied: the slot after it, and when it was passed to the apply thread.
+/// For each run of entries that waits to be applied: the slot after it, and when it was passed to the lender.
 #[derive(Default)]
 pub(super) struct CommitTimes(VecDeque<(Slot, Time)>);
 

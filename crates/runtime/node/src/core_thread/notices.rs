@@ -27,13 +27,12 @@ impl<P: Driven> CoreThread<P> {
         !has_other && self.commit_notices.holds(now.mono, has_notice)
     }
 
-    /// In a batch without outputs, sends the notices that have waited long enough. Returns whether notices go on waiting.
-    pub(super) fn review_notices(&mut self, now: Now) -> bool {
+    /// In a batch without outputs, sends the notices that have waited long enough.
+    pub(super) fn review_notices(&mut self, now: Now) {
         let are_held = self.commit_notices.holds(now.mono, false);
         if !are_held && !self.held_notices.is_empty() {
             self.release_notices(&[]);
         }
-        are_held
     }
 
     /// Sends the notices that have waited, unless `actions` bring all of their receivers later news.

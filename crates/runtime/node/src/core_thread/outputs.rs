@@ -8,22 +8,22 @@ use types::Now;
 
 use super::{APPLYING_BYTES_MAX, CoreThread};
 use crate::driven::Driven;
-use crate::inline_apply::Lookups;
 use crate::inputs::{ApplyInput, DiskInput, HeldFrame};
-use crate::mailbox::BlockingBudget;
+use crate::mailbox::Runner;
 use crate::shares::replication_share_of;
 
 impl<P: Driven> CoreThread<P> {
     /// Sends the core's outputs to the peers, the disk and the machine (`DispatchOrder`).
     pub(super) fn dispatch(&mut self, now: Now) {
-        let are_notices_held =
-            if self.out.actions.is_empty() { self.review_notices(now) } else { self.route_actions(now) };
-        if self.disk.is_empty() {
-            let must_bulk_wait = are_notices_held || self.is_about_to_answer();
-            self.send_to_apply(now);
-            return if must_bulk_wait { self.outbox.flush_control() } else { self.outbox.flush() };
+        if self.out.actions.is_empty() {
+            self.review_notices(now);
+        } else {
+            self.route_actions(now);
         }
-        if !self.apply.is_empty() && self.needs_own_sync() {
+        if self.disk.is_empty() && !self.has_written_to_memory() {
+            // Without new entries, the bulk frames can wait for the end of the turn (`ClientsBeforePeers`).
+            self.outbox.flush_control();
+        } else if !self.apply.is_empty() && self.needs_own_sync() {
             // A scheduler round would put the sockets and the wake-up off until its end, and so behind the applying.
             scheduler::outside_round(|| self.replicate());
         } else {
@@ -35,16 +35,22 @@ impl<P: Driven> CoreThread<P> {
     /// Sends the batch's frames, and hands its writes to the log.
     fn replicate(&mut self) {
         self.outbox.flush();
-        match self.budget {
-            BlockingBudget::Long => self.mailboxes.disk.pass(self.disk.drain(..), self.budget),
-            _ if self.needs_own_sync() => self.mailboxes.disk.post_all(self.disk.drain(..)),
+        if self.disk.is_empty() {
+            return;
+        }
+        if self.runner == Runner::BlockingSender && !self.was_leading {
+            // This thread is the log's, or a reader that dispatches the log after the turn.
+            self.mailboxes.disk.pass(self.disk.drain(..));
+        } else if self.needs_own_sync() {
+            self.mailboxes.disk.post_all(self.disk.drain(..));
+        } else {
             // Writes for the journal are handed over by this thread.
-            _ => self.mailboxes.disk.bring_all(self.disk.drain(..), 0, BlockingBudget::Short),
+            self.mailboxes.disk.bring_all(self.disk.drain(..), 0, Runner::Sender);
         }
     }
 
-    /// Queues each of the core's outputs for its receiver. Returns whether commit notices wait for the next entry.
-    fn route_actions(&mut self, now: Now) -> bool {
+    /// Queues each of the core's outputs for its receiver, but for commit notices that wait for the next entry.
+    fn route_actions(&mut self, now: Now) {
         let mut actions = std::mem::take(&mut self.out.actions);
         let are_notices_held = self.holds_notices(now, &actions);
         if !are_notices_held && !self.held_notices.is_empty() {
@@ -57,26 +63,12 @@ impl<P: Driven> CoreThread<P> {
             }
         }
         self.out.actions = actions; // reuses the allocation
-        are_notices_held
     }
 
     /// Whether the disk's work is sure to block, so that this thread need not try it.
     fn needs_own_sync(&self) -> bool {
         !self.shared.uses_journal.load(Ordering::Relaxed)
             && self.disk.iter().any(|input| matches!(input, DiskInput::Write { .. }))
-    }
-
-    /// Whether this thread is about to apply entries inline and answer local clients, so that bulk frames should wait
-    /// (`ClientsBeforePeers`). Never if the batch has written to the log: then there are new entries, which peers need at once.
-    pub(super) fn is_about_to_answer(&self) -> bool {
-        let Some(ApplyInput::Committed { first, .. }) = self.apply.first() else { return false };
-        self.was_leading
-            && self.budget == BlockingBudget::Medium
-            && self.waiters.writes() > 0
-            && self.disk.is_empty()
-            && !self.has_written_to_memory()
-            && *first == self.applied.next()
-            && (self.can_apply_inline)(&self.apply)
     }
 
     pub(super) fn send_to_apply(&mut self, now: Now) {
@@ -86,26 +78,14 @@ impl<P: Driven> CoreThread<P> {
         if self.waiters.writes() > 0 || self.waiters.has_awaiting_apply() {
             self.commit_times.note(now.mono, &self.apply);
         }
-        match self.budget {
-            // A machine that never blocks applies a few commands here and now. Its report becomes this core's next batch.
-            BlockingBudget::Owner | BlockingBudget::Short => {
-                self.mailboxes.apply.bring_all(self.apply.drain(..), 0, BlockingBudget::Short);
-            }
-            BlockingBudget::Medium if !(self.can_apply_inline)(&self.apply) => {
-                self.mailboxes.apply.post_all(self.apply.drain(..));
-            }
-            budget => self.mailboxes.apply.pass(self.apply.drain(..), budget),
-        }
+        self.lender.queue(&mut self.apply);
     }
 
     pub(super) fn action(&mut self, action: Action<P>) {
         match action {
             Action::Persist { seq, ops } => match &mut self.memory_log {
                 Some(log) => log.write(seq, ops),
-                None => {
-                    self.written = seq;
-                    self.disk.push(DiskInput::Write { seq, ops });
-                }
+                None => self.disk.push(DiskInput::Write { seq, ops }),
             },
             Action::ReadLog { first, last, bytes_max } => match &mut self.memory_log {
                 Some(log) => log.read(first, last, bytes_max),
@@ -124,10 +104,7 @@ impl<P: Driven> CoreThread<P> {
                 if self.was_leading {
                     self.unapplied.note(first, &entries);
                 }
-                self.queue_for_apply(
-                    ApplyInput::Committed { first, entries, lookups: Lookups::default() },
-                    after,
-                );
+                self.queue_for_apply(ApplyInput::Committed { first, entries }, after);
             }
             Action::Event { event, after } if is_for_checkpoints(&event) => {
                 self.memory_log.iter_mut().for_each(|log| log.observe(&event));
@@ -153,14 +130,14 @@ impl<P: Driven> CoreThread<P> {
         }
     }
 
-    /// Queues an item for the apply thread, behind its own gate and those of all earlier items (`ApplyQueueOrder`).
+    /// Queues an item for the machine, behind its own gate and those of all earlier items (`ApplyQueueOrder`).
     pub(super) fn queue_for_apply(&mut self, input: ApplyInput, after: WriteSeq) {
         self.apply_gate = self.apply_gate.max(after);
         self.apply.extend(self.apply_gated.admit(self.apply_gate, input));
     }
 }
 
-/// Whether an event concerns a checkpoint. The apply thread handles those.
+/// Whether an event concerns a checkpoint. The machine's driver handles those.
 fn is_for_checkpoints(event: &Event) -> bool {
     matches!(
         event,

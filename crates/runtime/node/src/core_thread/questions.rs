@@ -48,7 +48,7 @@ impl<P: Driven> CoreThread<P> {
         });
     }
 
-    /// Answers a question whose read index is applied. The apply thread does that only while it is about to start or stop the timers.
+    /// Answers a question whose read index is applied. The machine's driver does that only while it is about to start or stop the timers.
     pub(super) fn answer(&mut self, ask: Question) {
         match self.ask_timers(&ask.body) {
             Some((_, answer)) => answer_question(ask.reply, answer, &self.peers),

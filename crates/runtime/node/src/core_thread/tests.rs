@@ -15,14 +15,14 @@ use super::*;
 use crate::combining_lock::Worker;
 use crate::errors::NodeError;
 use crate::inline_apply::tests::{committed, put};
-use crate::inline_apply::{Lookups, can_apply_inline};
 use crate::inputs::ClientInput;
+use crate::loan::tests::{Noting, Run};
+use crate::loan::{Loan, Place};
 use crate::mailbox::{Mailbox, Next, Owner};
 use crate::member_file::MemberIdentity;
 use crate::merged::{Merged, Withdrawal};
 use crate::shared::Clock;
 use crate::state_store::StateStore;
-use crate::toy::ToyBinding;
 
 /// A core whose epoch is set by its messages. It leads in odd epochs.
 #[derive(Clone, Debug, Default)]
@@ -173,8 +173,8 @@ fn at(ms: u64) -> Now {
     Now { mono: Time(ms * 1_000_000), wall: WallTime(0) }
 }
 
-/// The core thread of a member without peers. The test runs each batch.
-fn thread() -> CoreThread<Scripted> {
+/// What the threads of a member without peers share.
+pub(crate) fn shared() -> Arc<Shared> {
     let identity = MemberIdentity {
         cluster: 1,
         member: NodeId(1),
@@ -184,9 +184,19 @@ fn thread() -> CoreThread<Scripted> {
         is_removed: false,
         known: Membership::default(),
     };
-    let core = Scripted::default();
-    let shared =
-        Arc::new(Shared::new(identity, None, Clock::start(), StateStore::Nowhere, None, core.status()));
+    let status = Scripted::default().status();
+    Arc::new(Shared::new(identity, None, Clock::start(), StateStore::Nowhere, None, status))
+}
+
+/// The core thread of such a member. The test runs each batch.
+fn thread() -> CoreThread<Scripted> {
+    thread_with(true, mpsc::channel().0)
+}
+
+/// Its machine reports to `runs`.
+fn thread_with(never_blocks: bool, runs: mpsc::Sender<Run>) -> CoreThread<Scripted> {
+    let (core, shared, inbox) = (Scripted::default(), shared(), Arc::new(Mailbox::new(1, 1)));
+    let loan = Loan::new(inbox.clone(), shared.clone());
     let me = Hello {
         purpose: Purpose::Talk(consensus::Lane::Control),
         protocol: ProtocolNumber::default(),
@@ -217,17 +227,13 @@ fn thread() -> CoreThread<Scripted> {
         open_round: OpenRound::new(Arc::new(scheduler::Scheduler::start(4).unwrap())),
         outbox: Outbox::new(peers.clone()),
         peers,
-        mailboxes: Mailboxes {
-            core: Arc::new(Mailbox::new(1, 1)),
-            disk: Arc::new(Mailbox::new(1, 1)),
-            apply: Arc::new(Mailbox::new(1, 1)),
-        },
+        mailboxes: Mailboxes { core: inbox, disk: Arc::new(Mailbox::new(1, 1)), loan: loan.clone() },
         shared,
         publication: None,
         lease_reads: false,
         memory_log: None,
         quiesce_after: None,
-        can_apply_inline: can_apply_inline::<ToyBinding>,
+        lender: Lender::noting(Noting { runs, gate: Arc::default() }, never_blocks, loan),
     })
 }
 
@@ -258,17 +264,6 @@ impl CoreThread<Scripted> {
         }
         self.timers(at(ms));
         self.finish_batch(at(ms));
-    }
-
-    /// The first slot of each run of entries that was passed to the apply thread since the last call.
-    fn passed(&self) -> Vec<u64> {
-        let mut inputs = Vec::new();
-        self.mailboxes.apply.take_now(&mut inputs);
-        let first = |input| match input {
-            ApplyInput::Committed { first, .. } => Some(first.0),
-            _ => None,
-        };
-        inputs.into_iter().filter_map(first).collect()
     }
 
     /// The epochs in which the revoke was proposed.
@@ -407,29 +402,6 @@ fn progress_skips_the_flush_only_if_nothing_waits_for_it() {
     }));
 }
 
-/// `AwaitedSyncIsReported`.
-#[test]
-fn the_report_of_a_sync_is_deferred_only_while_nothing_waits_for_it() {
-    let is_deferred = |seq, change: fn(&mut CoreThread<Scripted>)| {
-        let mut thread = thread();
-        thread.waiting_log = None;
-        thread.out.actions.push(Action::Persist { seq, ops: Vec::new() });
-        thread.work(BlockingBudget::Short);
-        change(&mut thread);
-        thread.work(BlockingBudget::Short);
-        let is_deferred = thread.shared.deferred_sync.defer(seq);
-        assert_eq!(thread.shared.deferred_sync.is_pending(), is_deferred);
-        thread.work(BlockingBudget::Short);
-        assert_eq!(thread.gated.durable() == seq, is_deferred, "the next batch takes the report");
-        is_deferred
-    };
-    assert!(is_deferred(ROUTINE_WRITE, |_| ()));
-    assert!(!is_deferred(ROUTINE_WRITE.next(), |_| ()), "the core asks for it");
-    assert!(!is_deferred(ROUTINE_WRITE, |it| it.queue_for_apply(committed(1, put(1)), ROUTINE_WRITE)));
-    assert!(is_deferred(ROUTINE_WRITE, |it| it.mailboxes.core.post(new_epoch(1))), "a leader defers too");
-    assert!(!is_deferred(ROUTINE_WRITE, |it| it.draining = true));
-}
-
 /// The messages wait for a write here, so that they show in the disk's inbox.
 #[test]
 fn a_held_notice_is_dropped_only_if_its_receiver_is_sent_an_entry() {
@@ -471,11 +443,12 @@ fn a_command_that_was_sent_and_is_given_up_has_an_unknown_outcome() {
     assert_eq!(thread.revoked_in(), [2]);
 }
 
-/// The broken batch has a write for the disk, and news of leadership for the apply thread (`CheckBeforeOutput`).
+/// The broken batch has a write for the disk, and news of leadership for the machine (`CheckBeforeOutput`).
 #[test]
 fn a_broken_invariant_stops_the_replica_and_releases_nothing() {
-    let (mut thread, mut answer) = with_a_waiting_client();
-    thread.passed();
+    let (report, runs) = mpsc::channel();
+    let (mut thread, mut answer) = add_waiting_client(thread_with(true, report));
+    thread.lender.take_backlog();
     thread.mailboxes.core.post(new_epoch(BROKEN_EPOCH));
     thread.out.actions.push(Action::Persist { seq: WriteSeq(1), ops: Vec::new() });
     let (shared, mailboxes) = (thread.shared.clone(), thread.mailboxes.clone());
@@ -487,10 +460,10 @@ fn a_broken_invariant_stops_the_replica_and_releases_nothing() {
     let Some(NodeError::Invariant(broken)) = failure else { panic!("{failure:?}") };
     assert_eq!(broken.to_string(), "invariant ScriptHolds is broken: epoch 13");
     assert!(matches!(answer.try_recv(), Ok(Err(ProposeError::Stopped))));
-    let (mut writes, mut to_apply) = (Vec::new(), Vec::new());
+    let mut writes = Vec::new();
     mailboxes.disk.take_now(&mut writes);
-    mailboxes.apply.take_now(&mut to_apply);
-    assert_eq!((writes.len(), to_apply.len(), shared.is_leading()), (0, 0, false));
+    mailboxes.loan.end();
+    assert_eq!((writes.len(), runs.iter().count(), shared.is_leading()), (0, 0, false));
 }
 
 #[test]
@@ -499,7 +472,7 @@ fn a_sender_that_runs_the_broken_batch_does_not_panic() {
     let (shared, inbox) = (thread.shared.clone(), thread.mailboxes.core.clone());
     start(thread);
     inbox.wait_until_idle();
-    inbox.bring(new_epoch(BROKEN_EPOCH), BlockingBudget::Short);
+    inbox.bring(new_epoch(BROKEN_EPOCH), Runner::Sender);
     assert!(matches!(*shared.failure.borrow(), Some(NodeError::Invariant(_))), "this thread ran the batch");
     while inbox.offer(new_epoch(1)) != Err(crate::mailbox::Rejected::Closed) {
         std::thread::yield_now(); // until its owner has ended it
@@ -510,12 +483,17 @@ fn start(thread: CoreThread<Scripted>) {
     let (scheduler, inbox) =
         (Arc::new(scheduler::Scheduler::start(4).unwrap()), thread.mailboxes.core.clone());
     let workers = crate::scheduling::Workers { scheduler, shared: thread.shared.clone() };
-    workers.start(thread, &inbox, scheduler::Class::Core, Some(BlockingBudget::Owner));
+    workers.start(thread, &inbox, scheduler::Class::Core);
 }
 
-fn with_a_waiting_client()
--> (CoreThread<Scripted>, oneshot::Receiver<Result<crate::replies::Applied, ProposeError>>) {
-    let (mut thread, (reply, answer)) = (thread(), oneshot::channel());
+type Answer = oneshot::Receiver<Result<crate::replies::Applied, ProposeError>>;
+
+fn with_a_waiting_client() -> (CoreThread<Scripted>, Answer) {
+    add_waiting_client(thread())
+}
+
+fn add_waiting_client(mut thread: CoreThread<Scripted>) -> (CoreThread<Scripted>, Answer) {
+    let (reply, answer) = oneshot::channel();
     let (body, timeout) = (Bytes::from_static(REVOKE), Duration::from_secs(3));
     thread.batch(0, [new_epoch(2)]);
     thread.batch(
@@ -616,38 +594,49 @@ fn a_forwarded_message_waits_for_the_entry_in_flight_and_wakes_the_thread_in_tim
 #[test]
 fn entries_are_applied_as_soon_as_they_are_durable() {
     let mut thread = thread();
-    let entries_from =
-        |slot| ApplyInput::Committed { first: Slot(slot), entries: Vec::new(), lookups: Lookups::default() };
+    let entries_from = |slot| ApplyInput::Committed { first: Slot(slot), entries: Vec::new() };
     thread.queue_for_apply(entries_from(1), WriteSeq(1));
     thread.queue_for_apply(entries_from(2), WriteSeq::NONE);
     thread.queue_for_apply(entries_from(3), WriteSeq(2));
     thread.batch(0, []);
-    assert_eq!(thread.passed(), [0; 0]);
+    assert_eq!(thread.lender.take_backlog(), [0; 0]);
     thread.batch(1, [CoreInput::Durable { upto: WriteSeq(1) }]);
-    assert_eq!(thread.passed(), [1, 2], "in the order in which they came");
+    assert_eq!(thread.lender.take_backlog(), [1, 2], "in the order in which they came");
     thread.batch(2, [CoreInput::Durable { upto: WriteSeq(2) }]);
-    assert_eq!(thread.passed(), [3]);
+    assert_eq!(thread.lender.take_backlog(), [3]);
+}
+
+#[test]
+fn one_turn_applies_a_short_entry_and_takes_its_report() {
+    let (report, runs) = mpsc::channel();
+    let mut thread = thread_with(true, report);
+    thread.queue_for_apply(committed(1, put(1)), ROUTINE_WRITE);
+    thread.mailboxes.core.post(CoreInput::Durable { upto: ROUTINE_WRITE });
+    thread.work(Runner::Sender);
+    assert_eq!(Vec::from_iter(runs.try_iter()), [(Place::Turn, vec![1])]);
+    assert_eq!(thread.applied, Slot(1));
 }
 
 /// Bulk frames are held back only when the leader is about to answer a local client (`ClientsBeforePeers`).
 #[test]
 fn peers_wait_only_for_an_answer_that_is_about_to_be_given() {
     let do_peers_wait = |change: fn(&mut CoreThread<Scripted>)| {
-        let mut thread = thread();
+        let mut thread = thread_with(false, mpsc::channel().0);
         thread.batch(0, [new_epoch(1)]);
-        thread.waiters.add_write(
-            1,
-            WriteReply::Client(oneshot::channel().0.into(), None),
-            trace_spans::Tick(0),
-        );
-        thread.budget = BlockingBudget::Medium;
+        thread.lender.take_backlog();
+        let client = WriteReply::Client(oneshot::channel().0.into(), None);
+        thread.waiters.add_write(1, client, trace_spans::Tick(0));
+        thread.runner = Runner::BlockingSender;
         thread.apply = vec![committed(1, put(1))];
+        thread.outbox.push(&consensus::Dest::Node(NodeId(2)), consensus::Lane::Bulk, &Bytes::new());
         change(&mut thread);
-        thread.is_about_to_answer()
+        thread.dispatch(at(1));
+        thread.apply_and_answer(at(1), &mut Vec::new());
+        !thread.outbox.is_empty()
     };
     assert!(do_peers_wait(|_| ()));
     assert!(!do_peers_wait(|it| it.waiters = Waiters::default()), "the client is a peer's");
-    assert!(!do_peers_wait(|it| it.apply = vec![committed(2, put(1))]), "slot 1 is still being applied");
+    assert!(!do_peers_wait(|it| it.runner = Runner::Sender), "a pool applies it");
     assert!(!do_peers_wait(|it| it.apply.push(committed(2, put(1 << 20)))), "it takes long");
     assert!(
         !do_peers_wait(|it| it.disk.push(DiskInput::Write { seq: WriteSeq(1), ops: Vec::new() })),
@@ -658,48 +647,48 @@ fn peers_wait_only_for_an_answer_that_is_about_to_be_given() {
 /// `DispatchOrder`.
 #[test]
 fn the_sync_of_new_entries_starts_before_earlier_ones_are_applied() {
-    let first_worker = |change: fn(&mut CoreThread<Scripted>)| {
-        let (mut thread, (report, reports)) = (thread(), mpsc::channel());
-        Reporter { name: "disk", report: report.clone() }.attach(&thread.mailboxes.disk);
-        Reporter { name: "apply", report }.attach(&thread.mailboxes.apply);
-        reports.try_iter().for_each(drop);
+    let assert_order = |change: fn(&mut CoreThread<Scripted>)| {
+        let (report, runs) = mpsc::channel();
+        let mut thread = thread_with(true, report.clone());
+        LogReporter(report).attach(&thread.mailboxes.disk);
+        runs.try_iter().for_each(drop);
         thread.apply.push(committed(1, put(1)));
         thread.disk.push(DiskInput::Write { seq: WriteSeq(2), ops: Vec::new() });
         change(&mut thread);
-        scheduler::round(|| thread.dispatch(at(0)));
-        let workers = Vec::from_iter(reports.try_iter());
-        assert!(workers.contains(&"disk") && workers.contains(&"apply"), "{workers:?}");
-        workers[0]
+        scheduler::round(|| {
+            thread.dispatch(at(0));
+            thread.apply_and_answer(at(0), &mut Vec::new());
+        });
+        let runs = Vec::from_iter(runs.try_iter());
+        assert_eq!((&runs[0], runs.contains(&(Place::Turn, vec![1]))), (&LOG_RUN, true), "{runs:?}");
     };
-    let with_a_client = |it: &mut CoreThread<Scripted>| {
+    assert_order(|_| ());
+    assert_order(|it| {
         it.waiters.add_write(1, WriteReply::Client(oneshot::channel().0.into(), None), trace_spans::Tick(0));
-    };
-    assert_eq!(first_worker(|_| ()), "disk");
-    assert_eq!(first_worker(with_a_client), "disk");
-    assert_eq!(first_worker(|it| it.was_leading = true), "disk");
-    assert_eq!(first_worker(|it| it.shared.uses_journal.store(true, Ordering::Relaxed)), "disk");
+    });
+    assert_order(|it| it.was_leading = true);
+    assert_order(|it| it.shared.uses_journal.store(true, Ordering::Relaxed));
 }
 
-/// A worker that reports its name when it is run, or when its pool would wake a thread.
+const LOG_RUN: Run = (Place::Pool, Vec::new());
+
+/// A log's worker that reports [`LOG_RUN`] when it is run, or when its pool would wake a thread.
 #[derive(Clone)]
-struct Reporter {
-    name: &'static str,
-    report: mpsc::Sender<&'static str>,
-}
+struct LogReporter(mpsc::Sender<Run>);
 
-impl Reporter {
+impl LogReporter {
     fn attach<T>(self, inbox: &Mailbox<T>) {
         let owner = Box::new(self.clone());
         let run = move |_| {
-            self.report.send(self.name).unwrap();
+            self.0.send(LOG_RUN).unwrap();
             Next::Wait(None)
         };
-        inbox.start(Box::new(run), Some(BlockingBudget::Short), owner);
+        inbox.start(Box::new(run), false, owner);
         inbox.run_queued();
     }
 }
 
-impl Owner for Reporter {
+impl Owner for LogReporter {
     fn queue(&self) {
         scheduler::flush_after_round(&Arc::new(self.clone()));
     }
@@ -707,8 +696,8 @@ impl Owner for Reporter {
     fn set_alarm(&self, _: Instant) {}
 }
 
-impl scheduler::Flush for Reporter {
+impl scheduler::Flush for LogReporter {
     fn flush(self: Arc<Self>) {
-        self.report.send(self.name).unwrap();
+        self.0.send(LOG_RUN).unwrap();
     }
 }

@@ -25,7 +25,7 @@ knob! {
 
 /// Runs on the journal's thread, which writes nothing meanwhile. So it does only the work that never blocks.
 pub(super) fn tell<P: Driven>(inbox: &Arc<Mailbox<DiskInput<P>>>, event: JournalEvent) {
-    inbox.bring(DiskInput::Journal(event), inbox.budget_in_round());
+    inbox.bring(DiskInput::Journal(event), inbox.runner_in_round());
 }
 
 impl<P: Driven, D: Disk> DiskThread<P, D> {

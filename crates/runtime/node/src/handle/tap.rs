@@ -12,7 +12,7 @@ use types::sync::lock;
 use types::{Batch, Slot, Wire};
 
 use super::Handle;
-use crate::inputs::{ApplyInput, ClientInput};
+use crate::inputs::ClientInput;
 use crate::tap::{CommittedEntries, LogEnd, LogRequest, Visit};
 use crate::views::Checkpoint;
 
@@ -67,7 +67,7 @@ impl Handle {
 
     fn visit(&self, slot: Option<Slot>, visit: Visit) {
         if let Some(inboxes) = self.shared.tap.inboxes.get() {
-            inboxes.apply.post(ApplyInput::Visit { slot, visit });
+            (inboxes.visit)(slot, visit);
         }
     }
 

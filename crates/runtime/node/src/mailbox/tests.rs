@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use super::BlockingBudget::{Long, Medium, Short};
+use super::Runner::{BlockingSender, Pool, Sender};
 use super::*;
 
 #[derive(Debug, PartialEq)]
 enum Call {
     Queue,
     Alarm(Instant),
-    Batch(BlockingBudget, Vec<u32>),
+    Batch(Runner, Vec<u32>),
 }
 
 #[derive(Clone, Default)]
@@ -37,72 +37,69 @@ const HEAVY: u32 = 90;
 type Deadline = Arc<Mutex<Option<Instant>>>;
 
 /// An idle worker whose deadline is the one in the returned cell.
-fn started(needs: BlockingBudget) -> (Arc<Mailbox<u32>>, Calls, Deadline) {
+fn started(never_blocks: bool) -> (Arc<Mailbox<u32>>, Calls, Deadline) {
     let (mailbox, calls, deadline) =
         (Arc::new(Mailbox::new(10, 10)), Calls::default(), Arc::new(Mutex::new(None)));
     let (inbox, batches, own_deadline) = (Arc::downgrade(&mailbox), calls.clone(), deadline.clone());
-    let run = move |budget| {
+    let run = move |runner| {
         let (inbox, mut items) = (inbox.upgrade().unwrap(), Vec::new());
-        if budget != BlockingBudget::Owner {
+        if runner != Pool {
             inbox.take_if(&mut items, |items| !items.contains(&HEAVY));
         } else if !inbox.take_now(&mut items) {
             return Next::Finished;
         }
-        batches.0.lock().unwrap().push(Call::Batch(budget, items));
+        batches.0.lock().unwrap().push(Call::Batch(runner, items));
         Next::Wait(*own_deadline.lock().unwrap())
     };
-    mailbox.start(Box::new(run), Some(needs), Box::new(calls.clone()));
+    mailbox.start(Box::new(run), never_blocks, Box::new(calls.clone()));
     assert!(!mailbox.run_queued());
-    assert_eq!(calls.take(), [Call::Queue, Call::Batch(BlockingBudget::Owner, vec![])]);
+    assert_eq!(calls.take(), [Call::Queue, Call::Batch(Pool, vec![])]);
     (mailbox, calls, deadline)
 }
 
 #[test]
 fn the_owner_is_called_once_and_takes_everything_in_order() {
-    let (mailbox, calls, _) = started(Short);
+    let (mailbox, calls, _) = started(false);
     mailbox.post(1);
     mailbox.post_all([2, 3]);
-    mailbox.bring(4, Long);
+    mailbox.bring(4, BlockingSender);
     assert!(!mailbox.run_queued());
-    assert_eq!(calls.take(), [Call::Queue, Call::Batch(BlockingBudget::Owner, vec![1, 2, 3, 4])]);
+    assert_eq!(calls.take(), [Call::Queue, Call::Batch(Pool, vec![1, 2, 3, 4])]);
 }
 
 #[test]
-fn blocking_work_is_left_to_senders_with_the_budget_for_it() {
-    let (mailbox, calls, _) = started(Long);
-    mailbox.bring(1, Long);
-    mailbox.pass([2], Long);
-    assert_eq!(calls.take(), [Call::Batch(Long, vec![1])], "it is passed on, and nobody is woken");
-    assert!(mailbox.dispatch(Long));
-    assert!(!mailbox.dispatch(Long), "nothing is left");
-    mailbox.bring(3, Short);
-    assert_eq!(calls.take(), [Call::Batch(Long, vec![2]), Call::Queue]);
+fn a_sender_runs_the_worker_unless_it_leaves_it_to_the_pool() {
+    let (mailbox, calls, _) = started(false);
+    mailbox.bring(1, BlockingSender);
+    mailbox.pass([2]);
+    assert_eq!(calls.take(), [Call::Batch(BlockingSender, vec![1])], "it is passed on, and nobody is woken");
+    assert!(mailbox.dispatch(BlockingSender));
+    assert!(!mailbox.dispatch(BlockingSender), "nothing is left");
+    mailbox.bring(3, Pool);
+    assert_eq!(calls.take(), [Call::Batch(BlockingSender, vec![2]), Call::Queue]);
 }
 
 /// `OwnerGetsLeftovers`.
 #[test]
 fn what_a_combiner_declines_reaches_the_owner_whole() {
-    let (mailbox, calls, _) = started(Medium);
-    mailbox.pass([1, HEAVY], Medium);
-    mailbox.dispatch(Medium);
-    assert!(!mailbox.dispatch(Long), "it is the owner's now");
+    let (mailbox, calls, _) = started(false);
+    mailbox.pass([1, HEAVY]);
+    mailbox.dispatch(Sender);
+    assert!(!mailbox.dispatch(BlockingSender), "it is the owner's now");
     mailbox.run_queued();
-    assert_eq!(
-        calls.take(),
-        [Call::Batch(Medium, vec![]), Call::Queue, Call::Batch(BlockingBudget::Owner, vec![1, HEAVY])]
-    );
+    assert_eq!(calls.take(), [Call::Batch(Sender, vec![]), Call::Queue, Call::Batch(Pool, vec![1, HEAVY])]);
 }
 
 /// A put moves no deadline, or moves it back, and must not cost a timer each time.
 #[test]
 fn only_an_earlier_deadline_moves_the_timer_and_an_early_ring_runs_no_batch() {
-    let ((mailbox, calls, deadline), far) = (started(Short), Instant::now() + Duration::from_secs(600));
+    let ((mailbox, calls, deadline), far) = (started(false), Instant::now() + Duration::from_secs(600));
     let (earlier, later) = (far - Duration::from_millis(1), far + Duration::from_secs(1));
     for (at, is_set) in
         [(far, true), (far - Duration::from_nanos(300), false), (earlier, true), (later, false)]
     {
         *deadline.lock().unwrap() = Some(at);
-        mailbox.bring(7, Short);
+        mailbox.bring(7, Sender);
         assert_eq!(calls.take().contains(&Call::Alarm(at)), is_set);
     }
     mailbox.ring();
@@ -111,10 +108,10 @@ fn only_an_earlier_deadline_moves_the_timer_and_an_early_ring_runs_no_batch() {
 
 #[test]
 fn the_timer_itself_runs_only_a_worker_that_never_blocks() {
-    for (needs, call) in [(BlockingBudget::Owner, Call::Batch(Short, vec![])), (Short, Call::Queue)] {
-        let (mailbox, calls, deadline) = started(needs);
+    for (never_blocks, call) in [(true, Call::Batch(Sender, vec![])), (false, Call::Queue)] {
+        let (mailbox, calls, deadline) = started(never_blocks);
         *deadline.lock().unwrap() = Some(Instant::now());
-        mailbox.bring(7, Short);
+        mailbox.bring(7, Sender);
         *deadline.lock().unwrap() = None;
         calls.take();
         mailbox.ring();
@@ -125,8 +122,8 @@ fn the_timer_itself_runs_only_a_worker_that_never_blocks() {
 #[test]
 fn a_full_inbox_refuses_clients_and_drops_what_a_peer_sends_far_beyond_the_limit() {
     let mailbox = Mailbox::new(10, 1);
-    (1..=3).for_each(|item| mailbox.bring_all([item], 20, Short));
-    mailbox.bring(4, Short);
+    (1..=3).for_each(|item| mailbox.bring_all([item], 20, Sender));
+    mailbox.bring(4, Sender);
     assert_eq!(mailbox.offer(5), Err(Rejected::Full));
     let mut items = Vec::new();
     mailbox.take_now(&mut items);
@@ -135,12 +132,12 @@ fn a_full_inbox_refuses_clients_and_drops_what_a_peer_sends_far_beyond_the_limit
 
 #[test]
 fn a_closed_inbox_is_emptied_before_its_worker_ends() {
-    let (mailbox, calls, _) = started(Short);
+    let (mailbox, calls, _) = started(false);
     mailbox.post(1);
     mailbox.close();
     mailbox.post(2);
     assert_eq!(mailbox.offer(3), Err(Rejected::Closed));
     assert!(mailbox.run_queued() && !mailbox.run_queued());
     mailbox.close_and_wait();
-    assert_eq!(calls.take(), [Call::Queue, Call::Batch(BlockingBudget::Owner, vec![1])]);
+    assert_eq!(calls.take(), [Call::Queue, Call::Batch(Pool, vec![1])]);
 }

@@ -1,4 +1,4 @@
-//! Renewals and writes while the apply thread is stalled.
+//! Renewals and writes while the machine is stalled.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Barrier};

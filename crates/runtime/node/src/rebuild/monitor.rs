@@ -20,7 +20,7 @@ use crate::config::Config;
 use crate::errors::NodeError;
 use crate::inputs::{ClientInput, ClientPort};
 use crate::join;
-use crate::mailbox::{BlockingBudget, Mailbox};
+use crate::mailbox::{Mailbox, Runner};
 use crate::scheduling::Workers;
 use crate::shared::Shared;
 
@@ -83,7 +83,7 @@ impl Worker for Monitor {
     const NAME: &'static str = "state-monitor";
 
     /// Checks for failures, and scrubs if that is due. After damage it requests a rebuild, and ends.
-    fn work(&mut self, _: BlockingBudget) -> bool {
+    fn work(&mut self, _: Runner) -> bool {
         if !self.inbox.take_now(&mut Vec::new()) || self.shared.has_failed() {
             return false;
         }
@@ -120,7 +120,7 @@ impl Monitor {
         let (shared, config) = (workers.shared.clone(), config.clone());
         let monitor =
             Monitor { rebuilder, shared, port, inbox: inbox.clone(), stop, scrub_at: Instant::now(), config };
-        workers.start(monitor, &inbox, Class::Background, None);
+        workers.start(monitor, &inbox, Class::Background);
         move || {
             drop(stopper);
             inbox.close_and_wait();

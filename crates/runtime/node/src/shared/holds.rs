@@ -1,4 +1,4 @@
-//! What the apply thread tells the core thread of the scripts that hold the shard, and of the commands that they turn away.
+//! What the machine's driver tells the core thread of the scripts that hold the shard, and of the commands that they turn away.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};

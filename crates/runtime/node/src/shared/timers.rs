@@ -1,11 +1,11 @@
-//! The leader's timers, shared by the apply thread and the core thread.
+//! The leader's timers, shared by the machine's driver and the core thread.
 //!
 //! ```text
 //!   a question arrives ──▶ the timers count it ──▶ read round ──▶ its slot is applied ──▶ the timers answer
 //!                                                        └── a renewal, if applying takes long ──▶ the timers answer
 //! ```
 //!
-//! **Invariant** `RenewalCountsOnArrival`: a renewal moves its deadline when it reaches the leader's core, whatever the apply thread is
+//! **Invariant** `RenewalCountsOnArrival`: a renewal moves its deadline when it reaches the leader's core, whatever the machine is
 //! doing. To move a deadline is always safe. To confirm it needs the read round, and a leader that has applied its predecessors' entries:
 //! one of them may be the expiry.
 //!

@@ -44,7 +44,7 @@ async fn a_follower_that_applies_before_its_sync_stops_alone() {
     assert_follower_stops_alone(Planted::EmitsEarly, "DurableBeforeApply").await;
 }
 
-/// The core's own state is consistent here. It is the apply thread that notices the gap.
+/// The core's own state is consistent here. It is the machine's driver that notices the gap.
 #[sim_test::test(multi_thread)]
 async fn a_follower_that_skips_its_replay_stops_alone() {
     assert_follower_stops_alone(Planted::NeverReplays, "ApplyInOrder").await;

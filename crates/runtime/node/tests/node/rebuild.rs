@@ -36,7 +36,7 @@ async fn a_state_that_does_not_open_is_rebuilt_from_peers_under_every_protocol()
     }
 }
 
-/// No entry follows the failure, so the apply thread never meets it.
+/// No entry follows the failure, so the machine's driver never meets it.
 #[sim_test::test(multi_thread)]
 async fn an_idle_member_whose_engine_cannot_write_stops_and_needs_no_rebuild() {
     let mut cluster = TestCluster::new(1);

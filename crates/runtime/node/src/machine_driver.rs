@@ -1,4 +1,4 @@
-//! The thread that owns the state machine: it applies entries in batches, with one commit each, and publishes the results.
+//! Runs the state machine: it applies entries in batches, with one commit each, and publishes the results. The [turn](crate::loan) says where.
 //!
 //! ```text
 //!   [Committed 7-9, Committed 10, Leading, Question …] ──▶ apply 7-10 as one batch ──▶ timers, binding
@@ -11,19 +11,15 @@
 //! Invariants:
 //! - `ApplyInOrder`: entries are applied in slot order, each once. Those that the state already holds are skipped.
 //! - `BindingBeforeReply`: the binding is told of a batch before any client gets a reply from it.
-//! - `InlineApplyIsSmall`: a combiner with less than [`BlockingBudget::Long`] applies only small commands. It does no maintenance and
-//!   never waits for the engine.
-//! - `CheckpointsOnOwnThread`: no combiner handles a checkpoint. A peer reader that installed one would read nothing for minutes; the
-//!   leader would drop the log that it kept for this member, and would have to send the state again.
 
 use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use budget::memory::ViewOwner;
 use consensus::{CommittedEntry, FaultModel};
-use disk::{OnDemandThread, StateEngine};
+use disk::OnDemandThread;
 use state_machine::mirror::Mode;
 use state_machine::{Applier, Content, Executed, Fatal, Outcome, StateMachine, is_unknown_entry};
 use trace_spans::WriteTiming;
@@ -36,14 +32,11 @@ use crate::audit::AuditSchedule;
 use crate::binding::{Binding, Extent, encode_checked};
 use crate::checkpoints::Checkpoints;
 use crate::cluster_time::WallClock;
-use crate::combining_lock::Worker;
 use crate::errors::NodeError;
-use crate::inline_apply::can_apply_inline;
 use crate::inputs::{
     AppliedReport, ApplyInput, CommandOutcome, NOT_LEADER, OwnOutcome, Question, StatePort, WriteReply,
 };
-use crate::instants::Instants;
-use crate::mailbox::{BlockingBudget, Mailbox};
+use crate::loan::{Apply, Place, Upkeep};
 use crate::member::{self, AppliedMembers};
 use crate::metrics::SLOW_APPLY;
 use crate::replies::{Applied, ProposeError};
@@ -53,8 +46,8 @@ use crate::tap::{Visits, content};
 use crate::views::Checkpoint;
 use crate::waiters::answer_question;
 
-/// The apply thread's state.
-pub(crate) struct ApplyThread<B: Binding> {
+/// A machine, and all that acts on its state.
+pub(crate) struct MachineDriver<B: Binding> {
     binding: B,
     applier: Applier<B::Machine>,
     timers: Arc<SharedTimers<B>>,
@@ -68,24 +61,22 @@ pub(crate) struct ApplyThread<B: Binding> {
     /// Under BFT a proxy asks every member for its reply.
     builds_all_replies: bool,
     node: ApplyStart,
-    /// Empty between batches; kept to reuse its allocation.
-    inputs: Vec<ApplyInput>,
-    /// The budget of the thread that runs the current batch.
-    budget: BlockingBudget,
+    /// Where the current batch runs.
+    place: Place,
+    /// The reports of the current batch, unless it runs on a pool.
+    reports: Vec<AppliedReport>,
     /// When the current batch last applied entries.
     applied_at: Option<Time>,
-    instants: Instants,
     wall: WallClock,
     /// [`Extent::changes`] after the last batch.
     changes: u64,
 }
 
-/// What an apply thread gets from its node.
+/// What a machine's driver gets from its node.
 pub(crate) struct ApplyStart {
     pub(crate) checkpoints: Checkpoints,
     /// The first session of this run of the node. Each session that expires is replaced by the next id.
     pub(crate) session: SessionId,
-    pub(crate) inbox: Arc<Mailbox<ApplyInput>>,
     pub(crate) core: Arc<dyn StatePort>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) shared: Arc<Shared>,
@@ -130,8 +121,12 @@ fn is_of_run(first_session: SessionId, session: SessionId) -> bool {
 /// How long a timer's command is retried.
 const TIMER_WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 
-impl<B: Binding> ApplyThread<B> {
-    pub(crate) fn new(mut binding: B, mut applier: Applier<B::Machine>, node: ApplyStart) -> ApplyThread<B> {
+impl<B: Binding> MachineDriver<B> {
+    pub(crate) fn new(
+        mut binding: B,
+        mut applier: Applier<B::Machine>,
+        node: ApplyStart,
+    ) -> MachineDriver<B> {
         let fault_model = node.shared.protocol().name().map(|protocol| protocol.capabilities().fault);
         if fault_model == Some(FaultModel::Byzantine) {
             applier.fix_version();
@@ -143,7 +138,7 @@ impl<B: Binding> ApplyThread<B> {
         node.shared.tap.publish_mirroring(applier.mirror(), node.shared.keyspace.is_none());
         let timers = Arc::new(SharedTimers::new(&binding, node.shared.clock));
         node.shared.timers.get_or_init(|| timers.clone());
-        let mut thread = ApplyThread {
+        let mut driver = MachineDriver {
             changes: u64::MAX,
             visits: Visits::default(),
             summarizer: node.shared.tap.settings.summarizers.create(),
@@ -156,13 +151,12 @@ impl<B: Binding> ApplyThread<B> {
             pending: ApplyBatch::default(),
             applied_at: None,
             wall: WallClock::default(),
-            instants: Instants::read(node.shared.clock),
             node,
-            inputs: Vec::new(),
-            budget: BlockingBudget::Owner,
+            place: Place::Pool,
+            reports: Vec::new(),
         };
-        thread.record_churn(0);
-        thread
+        driver.record_churn(0);
+        driver
     }
 
     fn batch(&mut self, inputs: &mut Vec<ApplyInput>) -> Result<(), NodeError> {
@@ -172,26 +166,25 @@ impl<B: Binding> ApplyThread<B> {
         self.apply_pending()?;
         let clock = self.node.shared.clock;
         // An inline batch has done nothing slow since it read the clock.
-        let is_inline = matches!(self.budget, BlockingBudget::Short | BlockingBudget::Medium);
+        let is_inline = self.place != Place::Pool;
         let now = self.applied_at.take().filter(|_| is_inline).unwrap_or_else(|| clock.mono());
-        self.instants.renew(clock, now);
         self.fire_timers(now);
         self.binding.maintain(self.applier.machine_mut(), now).map_err(|error| self.failed(&error))
     }
 
     fn input(&mut self, input: ApplyInput) -> Result<(), NodeError> {
         match input {
-            ApplyInput::Committed { first, entries, .. } => return self.collect(first, entries),
+            ApplyInput::Committed { first, entries } => return self.collect(first, entries),
             other => {
                 self.apply_pending()?;
                 match other {
                     ApplyInput::Committed { .. } => {}
                     ApplyInput::Checkpoint(event) => {
-                        let budget = self.budget;
+                        let place = self.place;
                         assert_invariant!(
-                            budget == BlockingBudget::Owner,
-                            CheckpointsOnOwnThread,
-                            "a combiner with budget {budget:?} got a checkpoint"
+                            place == Place::Pool,
+                            InlineApplyIsSmall,
+                            "{place:?} got a checkpoint"
                         );
                         self.checkpoint(event)?;
                     }
@@ -278,21 +271,21 @@ impl<B: Binding> ApplyThread<B> {
         let changed = changes.saturating_sub(std::mem::replace(&mut self.changes, changes));
         let copied = changed.saturating_mul(COPIED_BYTES_PER_CHANGE).min(size_bytes);
         let pause = self.node.shared.views.churn.record(bytes + copied, size_bytes);
-        if !pause.is_zero() && self.budget == BlockingBudget::Owner {
+        if !pause.is_zero() && self.place == Place::Pool {
             std::thread::sleep(pause);
         }
     }
 
     fn apply_pending(&mut self) -> Result<(), NodeError> {
         let mut pending = std::mem::take(&mut self.pending);
-        let applied = if pending.entries.is_empty() { Ok(()) } else { self.apply(&pending) };
+        let applied = if pending.entries.is_empty() { Ok(()) } else { self.apply_batch(&pending) };
         pending.entries.clear();
         pending.entries.shrink_to(KEPT_ENTRIES_MAX);
         self.pending.entries = pending.entries;
         applied
     }
 
-    fn apply(&mut self, pending: &ApplyBatch) -> Result<(), NodeError> {
+    fn apply_batch(&mut self, pending: &ApplyBatch) -> Result<(), NodeError> {
         let started = self.node.shared.clock.mono();
         // A log that begins at the first slot completes such a state, too.
         let was_incomplete = self.applier.machine().is_incomplete();
@@ -358,9 +351,14 @@ impl<B: Binding> ApplyThread<B> {
         let own = own_outcomes(self.node.session, output.executed, output.replies, &output.refused);
         let report =
             AppliedReport { upto: self.applier.applied().0, bytes: pending.bytes, own, skipped: false };
-        self.node.core.applied(report, self.budget);
+        let may_block = self.place == Place::Pool;
+        if may_block {
+            // At once, so that these clients can write again while later entries are applied.
+            self.node.core.applied(report);
+        } else {
+            self.reports.push(report);
+        }
         self.record_churn(pending.bytes);
-        let may_block = self.budget != BlockingBudget::Short;
         self.node
             .checkpoints
             .applied(&self.applier, pending.bytes, may_block)
@@ -457,41 +455,24 @@ impl<B: Binding> ApplyThread<B> {
     }
 }
 
-impl<B: Binding> Worker for ApplyThread<B> {
-    const NAME: &'static str = "apply";
-
-    fn work(&mut self, budget: BlockingBudget) -> bool {
-        if matches!(budget, BlockingBudget::Short | BlockingBudget::Medium) {
-            if self.binding.maintenance_due(self.applier.machine()).is_some()
-                || self.node.shared.store.engine().is_some_and(StateEngine::is_busy)
-                || self.node.shared.views.churn.is_slowed()
-                || (budget == BlockingBudget::Short && self.node.checkpoints.is_mark_due())
-            {
-                return true; // its owner will do it (`InlineApplyIsSmall`)
-            }
-            self.node.inbox.take_if(&mut self.inputs, can_apply_inline::<B>);
-        } else if budget == BlockingBudget::Long {
-            let is_checkpoint =
-                |input: &ApplyInput| matches!(input, ApplyInput::Checkpoint(_) | ApplyInput::FreeSpace);
-            self.node.inbox.take_if(&mut self.inputs, |inputs| !inputs.iter().any(is_checkpoint));
-        } else if !self.node.inbox.take_now(&mut self.inputs) {
-            return false;
-        }
-        let mut inputs = std::mem::take(&mut self.inputs);
-        self.budget = budget;
-        let done = self.batch(&mut inputs);
-        self.inputs = inputs;
-        done.map_err(|error| self.node.shared.fail(error)).is_ok()
+impl<B: Binding> Apply for MachineDriver<B> {
+    fn apply(
+        &mut self,
+        inputs: &mut Vec<ApplyInput>,
+        place: Place,
+        reports: &mut Vec<AppliedReport>,
+    ) -> Result<Upkeep, NodeError> {
+        self.place = place;
+        self.batch(inputs)?;
+        reports.append(&mut self.reports);
+        let maintenance_due = self.binding.maintenance_due(self.applier.machine());
+        Ok(Upkeep {
+            due_at: self.timers_due().into_iter().chain(maintenance_due).min(),
+            needs_pool: maintenance_due.is_some() || self.node.checkpoints.is_mark_due(),
+        })
     }
 
-    fn wakes_at(&self) -> Option<Instant> {
-        let due =
-            self.timers_due().into_iter().chain(self.binding.maintenance_due(self.applier.machine())).min();
-        due.and_then(|time| self.instants.of(time))
-    }
-
-    fn end(mut self) {
-        self.node.inbox.discard();
+    fn end(mut self: Box<Self>) {
         self.node.checkpoints.stop();
         let shared = &self.node.shared;
         if shared.checkpoints_at_end.load(Ordering::Relaxed) && !shared.has_failed() {
