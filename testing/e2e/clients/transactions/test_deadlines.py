@@ -181,7 +181,7 @@ def test_a_branch_cannot_prepare_on_another_server(db: Database) -> None:
     """The statements are changed to those that a resource on a copy of this server would have."""
     (path, script), connection = begin(db.name), connect(db.engine.url)
     # The year of PostgreSQL's start, or MySQL's port.
-    identity = r"(?<=')\d{4}(?=-\d\d-\d\d )|(?<=@@port = )\d+"
+    identity = r"(?<=')\d{4}(?=-\d\d-\d\d )|(?<=@@port <> )\d+"
     statements = [re.sub(identity, "1999", it) for it in script["begin"] + script["prepare"]]
     with pytest.raises(Exception, match="the resource has another server"):
         run(connection, *statements)

@@ -1,7 +1,9 @@
 """The keys of clients' own ids, offers and votes, over plain HTTP and with the coordinator's statements as they are."""
 
+import re
 import uuid
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from typing import Any
 
@@ -157,6 +159,40 @@ def test_one_call_seals_only_the_transaction_that_was_begun(db: Database, cursor
         roll_back(cursor, script)
     answer = api(f"transactions/{begun['id']}/commit", {"votes": votes})
     assert (answer["state"], answer["heuristic"]) == ("committed" if commits else "aborted", False)
+
+
+@pytest.mark.parametrize("db", [PG], ids=repr)
+@pytest.mark.parametrize("has_id", [False, True])
+@pytest.mark.parametrize(("right", "wrong"), [(r"(?<=')\d{4}(?=-\d\d-)", "1999"), ("'bank'", "'shop'")], ids=["server", "database"])
+def test_one_call_refuses_another_place(db: Database, cursor: Any, own_id: str, has_id: bool, right: str, wrong: str) -> None:
+    begun = api("transactions/begin?votes", {"enlist": ["pg"], **({"id": own_id} if has_id else {})})
+    (script,) = begun["enlisted"]
+    script["prepare"] = [re.sub(right, wrong, it) for it in script["prepare"]]
+    with pytest.raises(Exception, match="the resource has another server or database"):
+        run(cursor, script)
+    roll_back(cursor, script)
+    assert api(f"transactions/{begun['id']}/abort", {})["state"] == "aborted"
+
+
+@pytest.mark.parametrize("has_id", [False, True])
+def test_a_voting_branch_waits_at_the_gate(db: Database, cursor: Any, own_id: str, has_id: bool) -> None:
+    """The test stands in for a coordinator that has taken the gate, and then leaves the session alone."""
+    begun = api("transactions/begin?votes", {"enlist": [db.name], **({"id": own_id} if has_id else {})})
+    (script,) = begun["enlisted"]
+    name = script["xid"].split(":")[0]
+    if db is PG:
+        take, waiting = f"SELECT pg_advisory_lock(hashtextextended('{name}', 0))", "SELECT 1 FROM pg_locks WHERE NOT granted"
+    else:
+        take, waiting = f"DO GET_LOCK('{name}.g', 0)", "SELECT 1 FROM information_schema.processlist WHERE state = 'User lock'"
+    with ThreadPoolExecutor() as threads, db.engine.connect() as coordinator:
+        coordinator.exec_driver_sql(take)
+        vote = threads.submit(run, cursor, script)
+        try:
+            until(lambda: db.query(waiting))
+        finally:
+            coordinator.invalidate()
+    answer = api(f"transactions/{begun['id']}/commit", {"votes": {script["xid"]: vote.result()}})
+    assert (answer["state"], answer["finished"], answer["heuristic"]) == ("committed", True, False)
 
 
 @pytest.mark.parametrize("db", [PG], ids=repr)

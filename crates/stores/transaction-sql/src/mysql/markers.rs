@@ -44,10 +44,10 @@ pub async fn install(conn: &mut Conn) -> Result<(), BranchError> {
     })
 }
 
-/// An SQL condition that holds on the server with this value of `SERVER`. Every branch runs it, so it calls no function.
-pub fn condition_for(server: &str) -> Option<String> {
+/// An SQL condition that holds on every server but the one with this value of `SERVER`. Every branch runs it, so it calls no function.
+pub fn is_other_than(server: &str) -> Option<String> {
     let [id, host_hex, port] = server.split('/').collect::<Vec<_>>()[..] else { return None };
-    Some(format!("@@server_id = {id} AND @@port = {port} AND @@hostname = X'{host_hex}'"))
+    Some(format!("@@server_id <> {id} OR @@port <> {port} OR @@hostname <> X'{host_hex}'"))
 }
 
 /// It names the database, since an application's connection may have selected another.

@@ -129,11 +129,11 @@ impl Mysql {
         recovery::prepared(&mut pooled.connection.conn).await.inspect(|_| pooled.release())
     }
 
-    async fn is_this_server(&self) -> Result<String, BranchError> {
+    async fn is_other_server(&self) -> Result<String, BranchError> {
         let mut pooled = self.pools.recovery.get().await?;
         let server = pooled.server().await?;
         pooled.release();
-        markers::condition_for(&server)
+        markers::is_other_than(&server)
             .ok_or_else(|| BranchError::unavailable("the server does not name itself"))
     }
 
@@ -215,8 +215,8 @@ impl Enlistable for Mysql {
                 script.prepare.push(flavor.prepare_and_detach(&name));
             } else {
                 script.server = self.current_server().await;
-                let is_right_server = script.server.as_deref().unwrap_or("true");
-                script.begin = sessions::enter_statements(flavor, xid, &xa_start, is_right_server);
+                let is_other_server = script.server.as_deref().unwrap_or("false");
+                script.begin = sessions::enter_statements(flavor, xid, &xa_start, is_other_server);
                 script.prepare.extend(sessions::prepare_statements(flavor, xid, &name));
                 // Clients judge by the last statement, and this one fails if the XA transaction is still open.
                 script.rollback.extend([sessions::leave_statement(xid), "ROLLBACK".to_owned()]);
@@ -227,7 +227,7 @@ impl Enlistable for Mysql {
     }
 
     fn current_server(&self) -> BoxFuture<'_, Option<String>> {
-        Box::pin(self.server_check.condition(self.is_this_server()))
+        Box::pin(self.server_check.condition(self.is_other_server()))
     }
 
     fn receipt_in(&self, xid: &Xid, _: &str) -> Option<String> {

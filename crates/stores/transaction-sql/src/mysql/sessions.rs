@@ -39,39 +39,44 @@ impl Locks {
     }
 }
 
-/// The statements that run `start` and take `session`. They fail unless the SQL condition `is_right_server` holds. Outside a procedure,
+/// The statements that run `start` and take `session`. They fail if the SQL condition `is_other_server` holds. Outside a procedure,
 /// only a bad setting raises an error with a text of ours.
-pub fn enter_statements(flavor: Flavor, xid: &Xid, start: &str, is_right_server: &str) -> Vec<String> {
-    let setting = format!(
-        "lc_messages = IF({is_right_server} AND COALESCE(GET_LOCK({}, 0), 0) >= 0, @@lc_messages, 'Althing: the resource has another server')",
-        Locks::of(xid).session
-    );
+///
+/// The server parses these for every branch, which costs more than the locks do. So they have few calls and variables.
+pub fn enter_statements(flavor: Flavor, xid: &Xid, start: &str, is_other_server: &str) -> Vec<String> {
+    // `GET_LOCK` never returns more than 1, so its result does not count.
+    let check = |valid: &str| {
+        format!(
+            "IF({is_other_server} OR GET_LOCK({}, 0) > 1, 'Althing: the resource has another server', {valid})",
+            Locks::of(xid).session
+        )
+    };
     match flavor {
-        Flavor::Mariadb => vec![format!("SET STATEMENT {setting} FOR {start}")],
-        Flavor::Mysql => vec![start.to_owned(), format!("SET {setting}")],
+        // This setting ends with the statement, so any valid value will do.
+        Flavor::Mariadb => vec![format!("SET STATEMENT sql_notes = {} FOR {start}", check("'ON'"))],
+        Flavor::Mysql => vec![start.to_owned(), format!("SET lc_messages = {}", check("@@lc_messages"))],
     }
 }
 
-/// The statements that prepare the branch `name`, and leave it. MariaDB's setting is 1, whatever the calls return.
+/// The statements that prepare the branch `name`, and leave it.
 pub fn prepare_statements(flavor: Flavor, xid: &Xid, name: &str) -> Vec<String> {
     match flavor {
-        Flavor::Mariadb => vec![format!(
-            "SET STATEMENT {DETACH} = LENGTH(CONCAT_WS('', {})) < 9 FOR XA PREPARE {name}",
-            leave_calls(xid)
-        )],
+        Flavor::Mariadb => vec![format!("SET STATEMENT {DETACH} = {} FOR XA PREPARE {name}", leave(xid))],
         Flavor::Mysql => vec![flavor.prepare_and_detach(name), leave_statement(xid)],
     }
 }
 
 pub fn leave_statement(xid: &Xid) -> String {
-    format!("DO {}", leave_calls(xid))
+    format!("DO {}", leave(xid))
 }
 
+/// An SQL expression that releases `session` and passes `gate`. It is 1 whatever the calls return, since each returns 0, 1 or NULL.
+///
 /// A gate that is free once `session` is released need not be passed: a coordinator that takes it later finds no holder.
-fn leave_calls(xid: &Xid) -> String {
+fn leave(xid: &Xid) -> String {
     let Locks { session, gate } = Locks::of(xid);
     format!(
-        "RELEASE_LOCK({session}), IS_FREE_LOCK({gate}) OR GET_LOCK({gate}, {}) + RELEASE_LOCK({gate})",
+        "(RELEASE_LOCK({session}) > 1 OR IS_FREE_LOCK({gate}) OR GET_LOCK({gate}, {}) + RELEASE_LOCK({gate}) < 3) IS NOT FALSE",
         CALL_TIMEOUT.as_secs()
     )
 }

@@ -29,8 +29,9 @@ pub fn mark_statements(xid: &Xid, key_rows: &[String], can_finish: &str) -> Vec<
 /// The same in one statement, with all that precedes it. It has only constants, so there is next to nothing to plan.
 pub fn vote_statement(xid: &Xid, key_rows: &[String], setup: &Setup, started: &str) -> String {
     let Setup { database, user, role_right, .. } = setup;
-    let (keys, role_right) = (key_rows.join(","), role_right.as_deref().unwrap_or("NULL"));
-    format!("SELECT althing.vote('{xid}', '{{{keys}}}', {database}, {user}, {role_right}, '{started}')")
+    let keys = if key_rows.is_empty() { "NULL".to_owned() } else { format!("'{{{}}}'", key_rows.join(",")) };
+    let role_right = role_right.as_deref().unwrap_or("NULL");
+    format!("SELECT althing.vote('{xid}', {keys}, {database}, {user}, {role_right}, '{started}')")
 }
 
 /// The transaction id in what `vote` has returned for this branch.

@@ -122,26 +122,38 @@ pub fn create_statements() -> String {
 /// while it has no operator, and no name without a schema.
 ///
 /// In `vote`, a branch shows by its setting or by the session's name. One that has been renamed still holds its lock on the witness.
-/// `started` is the server's start, which tells it from a copy. The last condition judges the role that will own the prepared branch.
+/// `started` is the server's start, which tells it from a copy. The last check judges the role that will own the prepared branch.
+///
+/// PostgreSQL builds each expression anew in every transaction, and again for `add_rows`. So one
+/// expression recognises a branch without a key under the resource's own login, which may insert its marker itself.
 fn create_functions() -> String {
+    let qualifier = "split_part(branch, ':', 1)";
+    // A function that returns `void` does not return NULL.
+    let takes_gate = format!("pg_advisory_xact_lock(hashtextextended({qualifier}, 0)) IS NOT NULL");
+    let takes_marker_lock = "pg_advisory_xact_lock(hashtextextended(branch, 0)) IS NOT NULL";
+    let is_right_place = "current_database() = db AND pg_postmaster_start_time() = started";
+    let is_read_only = "current_setting('transaction_read_only') = 'on'";
     format!(
         "CREATE OR REPLACE FUNCTION althing.add_rows(texts text[]) RETURNS bool LANGUAGE plpgsql SECURITY DEFINER AS $$ \
          DECLARE one pg_catalog.text; BEGIN \
          FOREACH one IN ARRAY texts LOOP INSERT INTO althing.branches VALUES (one); END LOOP; RETURN true; END $$; \
          CREATE OR REPLACE FUNCTION althing.vote(branch text, keys text[], db name, coordinator name, role_right text, started timestamptz) \
-         RETURNS text LANGUAGE plpgsql AS $$ DECLARE qualifier text := split_part(branch, ':', 1); BEGIN \
-         IF current_setting('application_name') <> qualifier THEN \
+         RETURNS text LANGUAGE plpgsql AS $$ BEGIN \
+         IF current_setting('application_name') <> {qualifier} THEN \
          IF current_setting('{BRANCH_SETTING}', true) IS DISTINCT FROM branch AND (current_setting('application_name') LIKE '{QUALIFIER_PREFIX}%' \
          OR NOT EXISTS (SELECT FROM pg_locks WHERE pid = pg_backend_pid() AND relation = (SELECT c.oid {FROM_WITNESS}))) \
          THEN RAISE '{NOT_BEGUN}'; END IF; END IF; \
          SET CONSTRAINTS ALL IMMEDIATE; \
+         IF keys IS NULL AND current_user = coordinator AND session_user = coordinator AND {takes_gate} AND {is_right_place} \
+         AND NOT {is_read_only} AND {takes_marker_lock} \
+         THEN INSERT INTO althing.branches VALUES (branch); \
+         ELSE \
          IF current_user <> session_user THEN SET LOCAL role TO DEFAULT; END IF; \
-         IF (pg_advisory_xact_lock(hashtextextended(qualifier, 0))::text = '' AND current_database() = db \
-         AND pg_postmaster_start_time() = started AND (current_user = coordinator OR pg_has_role(coordinator, current_user, role_right))) \
-         IS NOT TRUE THEN RAISE '{CANNOT_FINISH}'; END IF; \
-         RETURN CASE WHEN current_setting('transaction_read_only') = 'on' THEN NULL \
-         WHEN pg_advisory_xact_lock(hashtextextended(branch, 0))::text = '' AND althing.add_rows(branch || keys) \
-         THEN qualifier || '/' || pg_current_xact_id()::text END; END $$; \
+         IF ({takes_gate} AND {is_right_place} AND (current_user = coordinator OR pg_has_role(coordinator, current_user, role_right))) \
+         IS NOT TRUE THEN RAISE '{CANNOT_FINISH}'; \
+         ELSIF {is_read_only} OR NOT ({takes_marker_lock} AND althing.add_rows(branch || keys)) THEN RETURN NULL; END IF; \
+         END IF; \
+         RETURN concat({qualifier}, '/', pg_current_xact_id()); END $$; \
          GRANT EXECUTE ON FUNCTION althing.add_rows, althing.vote TO PUBLIC"
     )
 }
