@@ -5,11 +5,12 @@ import socket
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+from urllib.request import Request, urlopen
 
 import althing
 import pytest
 from sqlalchemy import create_engine
-from support import MARIA, PG, SECOND_BRANCH, Database, api, cli, commit, reason, until
+from support import ENDPOINT, MARIA, PG, SECOND_BRANCH, Database, api, cli, commit, reason, until
 
 Add = Callable[..., str]
 ENDINGS = pytest.mark.parametrize(
@@ -271,3 +272,18 @@ def test_a_user_who_cannot_end_the_sessions_of_others_is_warned(add_other: Add) 
     for arguments in [[as_root], [MARIA.url, "--leave-sessions"]]:
         said = add_other(*arguments)
         assert "resource other is" in said and warning not in said
+
+
+def test_a_name_that_moves_to_another_database_reports_no_lost_commit(add_other: Add) -> None:
+    """The end of a transaction is written a moment after its answer. Plain requests are quick enough to fit into that moment."""
+    add_other(PG.url)
+    ids = []
+    for db in [MARIA, PG] * 3:
+        ids.append(api("transactions", {"operations": [db.sql("SELECT 1", resource="other")]})["id"])
+        urlopen(Request(f"http://{ENDPOINT}/althing/v1/resources/other?force", method="DELETE")).close()
+        assert "error" not in api("resources", {"name": "other", "url": db.url})
+        # A sweep begins with the audit.
+        last = api("transactions", {"operations": [db.sql("SELECT 1", resource="other")]})["id"]
+        table = "althing.branches" if db is PG else "althing_branches"
+        until(lambda: not db.query(f"SELECT 1 FROM {table} WHERE xid LIKE %s", f"althing-%:{last}"))  # noqa: B023
+    assert [it for it in ids if api(f"transactions/{it}")["heuristic"]] == []
