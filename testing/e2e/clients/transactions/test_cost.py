@@ -94,10 +94,12 @@ def test_a_transfer_stays_within_its_budget(relay: CountingRelay, has_id: bool, 
     # They open the connections, and tell the package which databases it uses.
     for _ in range(warm_up := 3):
         transfer()
-    before, transfers = counts(), 0
-    while time.monotonic() < before[2] + SECONDS:
+    before, transfers, heartbeats_max = counts(), 0, 0
+    while (began := time.monotonic()) < before[2] + SECONDS:
         transfer()
         transfers += 1
+        # A transaction with an id sends a heartbeat for each whole second that it takes, as on a busy machine.
+        heartbeats_max += int(time.monotonic() - began) if has_id else 0
     statements, requests, seconds = (after - first for after, first in zip(counts(), before, strict=True))
     entries = (log_entries() - first_entry) / (transfers + warm_up)
     postgres.dispose()
@@ -105,5 +107,5 @@ def test_a_transfer_stays_within_its_budget(relay: CountingRelay, has_id: bool, 
     print(f"\n{transfers / seconds:.0f} transfers a second; each: {statements / transfers:.2f} statements,", end=" ")
     print(f"{requests / transfers:.2f} requests, {entries:.2f} log entries")
     assert statements <= STATEMENTS_MAX * transfers + STATEMENTS_PER_SECOND_MAX * seconds
-    assert requests <= requests_max * transfers
+    assert requests <= requests_max * transfers + heartbeats_max
     assert entries <= ENTRIES_MAX
