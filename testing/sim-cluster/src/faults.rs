@@ -162,11 +162,21 @@ fn pause(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
     freeze(site, node, lasts)
 }
 
+/// How a machine sleeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Suspension {
+    /// Its timers stand still, and the time since its boot goes on.
+    ByKernel,
+    /// All its clocks stand still, and its wall clock is set when it resumes.
+    ByHypervisor,
+}
+
 /// Does `work` while a member's machine is suspended, for at least `lasts`. When it wakes, no timer is due, and its peers' messages come
 /// only after `rejoins_after`.
 pub fn while_suspended(
     site: &mut Site,
     node: usize,
+    suspension: Suspension,
     lasts: Duration,
     rejoins_after: Duration,
     work: impl FnOnce() -> anyhow::Result<()>,
@@ -176,9 +186,16 @@ pub fn while_suspended(
     let ends_at = sim_env::now() + lasts;
     lock(&site.network).disturb(key, links(site, &around), Disturbance::Cut);
     site.signal(node, Signal::STOP)?;
-    site.machine(node).suspend_timers(lasts);
+    match suspension {
+        Suspension::ByKernel => site.machine(node).suspend_timers(lasts),
+        Suspension::ByHypervisor => site.machine(node).set_clock_drift(-1_000_000),
+    }
     work()?;
     std::thread::sleep(ends_at.saturating_sub(sim_env::now()));
+    if suspension == Suspension::ByHypervisor {
+        site.machine(node).set_clock_drift(0);
+        site.machine(node).shift_wall_clock((sim_env::now() + lasts - ends_at).as_nanos() as i64);
+    }
     site.signal(node, Signal::CONT)?;
     std::thread::sleep(rejoins_after);
     lock(&site.network).clear(key);

@@ -87,6 +87,9 @@ pub trait Consensus:
     fn lease_until(&self, _now: types::Now) -> Option<types::Time> {
         None
     }
+
+    /// Tells a leader that its monotonic clock may have stood still before `now`. Only later heartbeats give it a lease again.
+    fn forfeit_lease(&mut self, _now: types::Now) {}
 }
 
 /// The features that a protocol declares.

@@ -162,6 +162,10 @@ macro_rules! protocol {
             fn lease_until(&self, now: types::Now) -> Option<types::Time> {
                 $crate::Replica::lease_until(self, now)
             }
+
+            fn forfeit_lease(&mut self, now: types::Now) {
+                $crate::Replica::forfeit_lease(self, now);
+            }
         }
     };
 }

@@ -20,7 +20,7 @@ use futures_util::future::BoxFuture;
 use state_machine::Version;
 use tokio::sync::oneshot;
 use transport::{PeerRpc, Peers, question_frame};
-use types::NodeId;
+use types::{NodeId, Time};
 
 use crate::dispatcher;
 use crate::inputs::{ClientInput, ClientPort, NOT_LEADER, Question, QuestionReply};
@@ -184,13 +184,22 @@ impl Handle {
     /// Whether a read that follows is linearizable without a barrier: this node holds the leader's lease and has applied all that is
     /// committed. It takes no lock. Never true without [`Config::lease_reads`](crate::Config::lease_reads).
     pub fn is_read_local(&self) -> bool {
-        self.shared.read_lease.covers(|| self.shared.clock.mono())
+        self.shared.read_lease.covers(|| self.lease_time(os::since_boot()))
     }
 
     /// The same for a caller that has read [`os::since_boot`] after its client's request arrived.
     #[inline]
     pub fn is_read_local_at(&self, since_boot: Duration) -> bool {
-        self.shared.read_lease.covers(|| self.shared.clock.mono_at(since_boot))
+        self.shared.read_lease.covers(|| self.lease_time(since_boot))
+    }
+
+    /// The time that a lease is judged by. Every lease has ended if the monotonic clock has stood still.
+    #[inline]
+    fn lease_time(&self, since_boot: Duration) -> Time {
+        if self.shared.second_clock.has_stepped(since_boot) {
+            return Time(u64::MAX);
+        }
+        self.shared.clock.mono_at(since_boot)
     }
 
     /// Asks a peer and waits for its answer.

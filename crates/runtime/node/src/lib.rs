@@ -70,6 +70,7 @@ mod replica_hosts;
 mod replies;
 mod scheduling;
 mod scrub;
+mod second_clock;
 mod shared;
 mod shares;
 mod staging;

@@ -13,6 +13,8 @@ sim_hooks::bugs! {
     ClockFreezesExpiry,
     /// A member that wakes from a pause proposes the commands that waited in it, although their clients have left
     ThawRunsAbandonedCommands,
+    /// A leader whose virtual machine was paused reads by its old lease, although its wall clock shows the pause
+    LeaseTrustsOneClock,
     /// A write whose client has left is proposed again, to a new leader or after a timeout
     RetryWithoutClient,
     /// A replica acknowledges and answers a write before its log has synced it

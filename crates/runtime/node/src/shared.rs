@@ -30,6 +30,7 @@ use crate::member::AppliedMembers;
 use crate::member_file::MemberIdentity;
 use crate::metrics::Metrics;
 use crate::replica_hosts::ReplicaHosts;
+use crate::second_clock::SecondClock;
 use crate::state_store::StateStore;
 use crate::tap::Tap;
 use crate::views::Views;
@@ -120,6 +121,7 @@ pub(crate) struct Shared {
     pub(crate) tap: Tap,
     pub(crate) views: Views,
     pub(crate) read_lease: ReadLease,
+    pub(crate) second_clock: SecondClock,
     /// Whether the log's last batch could use the journal. It is a hint as to which thread should run the next one.
     pub(crate) uses_journal: AtomicBool,
     /// Set by the machine's driver when it starts.
@@ -180,6 +182,7 @@ impl Shared {
             tap: Tap::default(),
             views: Views::default(),
             read_lease: ReadLease::default(),
+            second_clock: SecondClock::default(),
             uses_journal: AtomicBool::new(false),
             is_learner: AtomicBool::new(false),
             has_old_disk: AtomicBool::new(false),

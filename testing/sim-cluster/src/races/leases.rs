@@ -1,6 +1,6 @@
 //! A leader's machine is suspended just after a lease read. Its successor overwrites the value, and the next read is waiting when it wakes.
 //!
-//! After a suspension no timer is due, so the port runs before the consensus core can withdraw the lease. Only the clock protects that read.
+//! After a suspension no timer is due, so the port runs before the consensus core can withdraw the lease. Only the clocks protect that read.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -13,7 +13,7 @@ use operator::Machines;
 use workloads::net;
 
 use super::{ARRIVAL, lead};
-use crate::faults::while_suspended;
+use crate::faults::{Suspension, while_suspended};
 use crate::scenario::await_replicas;
 use crate::site::Site;
 
@@ -25,6 +25,16 @@ const KEY: &str = "leased";
 /// `get KEY` is a command of both Redis and memcached, and the second line of its reply is the value. `set` takes a key and a value.
 pub fn read_after_pause(
     site: &mut Site,
+    keyspace: &str,
+    set: &dyn Fn(SocketAddr, &str, &str) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    read_after(site, Suspension::ByKernel, keyspace, set)?;
+    read_after(site, Suspension::ByHypervisor, keyspace, set)
+}
+
+fn read_after(
+    site: &mut Site,
+    suspension: Suspension,
     keyspace: &str,
     set: &dyn Fn(SocketAddr, &str, &str) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
@@ -43,7 +53,7 @@ pub fn read_after_pause(
         ensure!(value(&mut reader)? == "old", "{} has lost a write", ports[leader]);
     }
 
-    while_suspended(site, leader, SUSPENSION, 2 * ARRIVAL, || {
+    while_suspended(site, leader, suspension, SUSPENSION, 2 * ARRIVAL, || {
         eventually(|| set(ports[other], KEY, "new"))?;
         Ok(reader.get_mut().write_all(get.as_bytes())?)
     })?;
@@ -57,7 +67,11 @@ pub fn read_after_pause(
             value(&mut reader)
         })
     })?;
-    ensure!(found == "new", "after its pause, {} has read {found:?}, which was overwritten", ports[leader]);
+    ensure!(
+        found == "new",
+        "after its pause {suspension:?}, {} has read {found:?}, which was overwritten",
+        ports[leader]
+    );
     await_replicas(&site.admin())
 }
 

@@ -18,7 +18,8 @@
 //! - A restart forgets the promise, so a replica neither votes nor campaigns for `T` after each start.
 //! - A leader that has sent `TimeoutNow` to transfer leadership has no lease for the rest of its term, because voters ignore their
 //!   promises for the target of a transfer.
-//! - The caller's monotonic clock must keep running while the machine is suspended, or a lease would outlast its promises.
+//! - The caller's monotonic clock must keep running while the machine is suspended, or a lease would outlast its promises. A caller that
+//!   finds out that its clock has stood still forfeits the lease.
 //!
 //! # Source
 //! Gray and Cheriton, "Leases", SOSP'89; Ongaro's Raft dissertation §6.4.1. Measuring the rates is our own.
@@ -131,9 +132,16 @@ impl Replica {
             _ => Time(0),
         };
         let length = length(&self.config, drift_ppm);
-        // `Time(0)` stands for a peer that has promised nothing.
-        let granted = self.quorum_value(promised).filter(|sent| *sent > Time(0));
+        // This also rules out `Time(0)`, which stands for a peer that has promised nothing.
+        let granted = self.quorum_value(promised).filter(|sent| *sent > leading.lease_forfeited_at);
         granted.map(|sent| sent + length).filter(|until| now.mono < *until)
+    }
+
+    /// Ends this leader's lease, until a quorum answers a heartbeat that is sent after `now`.
+    pub fn forfeit_lease(&mut self, now: Now) {
+        if let Some(leading) = &mut self.leading {
+            leading.lease_forfeited_at = now.mono;
+        }
     }
 
     /// Grants `leader` a lease, on receiving its heartbeat.

@@ -73,6 +73,8 @@ pub struct Leading {
     pub(crate) handover: Option<Handover>,
     /// Whether it has sent `TimeoutNow`. That message can cause an election at any later time, so the leader has no lease any more.
     pub has_sent_timeout_now: bool,
+    /// Heartbeats that were sent up to this time give no lease, because the clock may have stood still since.
+    pub(crate) lease_forfeited_at: Time,
 }
 
 impl Leading {
@@ -93,6 +95,7 @@ impl Leading {
             reconfiguring: None,
             handover: None,
             has_sent_timeout_now: false,
+            lease_forfeited_at: Time(0),
         }
     }
 

@@ -61,8 +61,16 @@ impl<P: Driven> CoreThread<P> {
     /// Under BFT the bulk lane to the leader carries more than commands, and the other replicas would send the commands again.
     pub(super) const MAY_DROP_FORWARDED: bool = matches!(P::CAPABILITIES.fault, FaultModel::Crash);
 
-    /// Begins or ends the time in which the replica settles after a pause of the process.
+    /// Begins or ends the time in which the replica settles after a pause of the process. A pause that has also stopped the monotonic
+    /// clock ends its lease.
     pub(super) fn note_pauses(&mut self, now: Now) {
+        if self.lease_reads {
+            self.shared.second_clock.follow(self.shared.clock.started + Duration::from_nanos(now.mono.0), || {
+                reached!("a step of the wall clock ends a lease", if self.core.lease_until(now).is_some());
+                self.core.forfeit_lease(now);
+                self.shared.read_lease.publish(None, self.core.status().committed);
+            });
+        }
         planted!(ThawRunsAbandonedCommands => return);
         match self.settling.poll(now.mono, &self.shared.pauses) {
             Some(SettlingChange::Begun(pause)) => {
