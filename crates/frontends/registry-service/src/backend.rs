@@ -61,6 +61,12 @@ impl Backend {
         self.system().is_some_and(|system| system.begin_expiry(key.as_bytes(), session.mod_revision, ttl))
     }
 
+    /// Whether `member` was removed, is silent, or does not serve the registry's keyspace, as far as this member knows.
+    pub fn is_out(&self, member: u64) -> bool {
+        let (Backend::Member(host), Some(system)) = (self, self.system()) else { return false };
+        !host.members().iter().any(|listed| listed.id.0 == member && system.handle().is_in_sync(listed.id))
+    }
+
     fn system(&self) -> Option<Store> {
         match self {
             Backend::Member(host) => host.system().ok(),

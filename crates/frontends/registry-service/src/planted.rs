@@ -13,6 +13,8 @@ sim_hooks::bugs! {
     OutdatedRenderingIsShared,
     /// A session made at a member's own node belongs to the shared node, so its locks outlive the member
     SessionOutlivesMember,
+    /// A session without a TTL at a member's client port outlives that member, and so do its locks
+    SessionWithoutTtlNeverEnds,
     /// A node stays in the catalog although its member was removed, or runs without it
     OrphanedNodeStays,
     /// A passing TTL check is critical after a restart of its member or agent

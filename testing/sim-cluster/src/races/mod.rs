@@ -8,6 +8,7 @@ pub mod outbox;
 pub mod redis;
 pub mod registry;
 pub mod replicas;
+mod sessions;
 pub mod slots;
 pub mod transactions;
 pub mod zookeeper;

@@ -30,6 +30,7 @@ pub fn check(site: &mut Site) -> anyhow::Result<String> {
     let member = site.cluster.addresses("default")[0];
     end_large_session(member)?;
     take_name(site, member)?;
+    super::sessions::end_with_member(site)?;
 
     let port = SocketAddr::from((CONTROLLER_IP, 8501));
     let line = format!(

@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use service_kit::{ApiError, go_duration};
+use sim_hooks::planted;
 
 use super::call::{Call, Reply};
 use super::definitions::{self, millis};
 use super::fields::{Fields, parse_json};
 use super::records;
+use crate::backend::{Backend, CLUSTER_NODE};
 use crate::heartbeats::written_or_confirmed;
 use crate::local::sync;
 use crate::rejection::rejected;
@@ -34,7 +36,8 @@ const WRITE_WAIT_MAX: Duration = Duration::from_millis(100);
 
 pub(super) async fn create(call: &Call<'_>) -> Reply {
     call.rights.write_sessions()?;
-    let session = parse(call)?;
+    let mut session = parse(call)?;
+    session.member = guarding_member(call, &session);
     if let Some(local) = &call.registry.own {
         sync::wait_for_takeover(local).await;
     }
@@ -45,6 +48,17 @@ pub(super) async fn create(call: &Call<'_>) -> Reply {
     };
     call.registry.update(plan).await?;
     Ok(call.json(&json!({ "ID": session.id })))
+}
+
+/// This member, if only the shared node's failure could end the session. That node never fails. In Consul, such a session ends with
+/// the agent or server that created it, and programs rely on that to free the locks of a machine that has died.
+fn guarding_member(call: &Call<'_>, session: &Session) -> Option<u64> {
+    planted!(SessionWithoutTtlNeverEnds => return None);
+    let Backend::Member(host) = &call.registry.backend else { return None };
+    let has_only_liveness =
+        !session.checks.is_empty() && session.checks.iter().all(|id| id == LIVENESS_CHECK);
+    let is_on_shared_node = session.node.eq_ignore_ascii_case(CLUSTER_NODE);
+    (is_on_shared_node && has_only_liveness && session.ttl_ms.is_none()).then(|| host.member_id())
 }
 
 pub(super) async fn destroy(call: &Call<'_>, id: &str) -> Reply {
@@ -132,6 +146,7 @@ fn parse(call: &Call<'_>) -> Result<Session, ApiError> {
         ttl_ms: ttl.map(millis),
         lock_delay_ms: millis(lock_delay.min(LOCK_DELAY_MAX)),
         behavior,
+        member: None,
         as_written: Some(written),
     })
 }

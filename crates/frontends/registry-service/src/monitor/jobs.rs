@@ -8,6 +8,7 @@ use etcd_machine::Revision;
 use registry_catalog::{Catalog, Check, CheckKind, Key, Schedule, Status, Stored};
 use rustix::io::Errno;
 use service_kit::ApiError;
+use sim_hooks::reached;
 use tokio::net::TcpSocket;
 use tokio::time::{MissedTickBehavior, sleep};
 
@@ -21,6 +22,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const TAKEOVER_SPREAD_MS: u64 = 2000;
 /// Consul ends a session after twice its TTL, and its clients count on that margin.
 const SESSION_TTL_FACTOR: u32 = 2;
+/// How long a member may be out before its sessions end. It is longer than a restart of the process, and than a member that is cut off
+/// needs to tell the holders of locks. It is shorter than a reboot, which ends the holders too.
+const MEMBER_OUTAGE_MAX: Duration = Duration::from_secs(10);
+const MEMBER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A task of the monitor. It keeps running while its row calls for an equal job.
 #[derive(Clone, Debug, PartialEq)]
@@ -29,6 +34,7 @@ pub(super) enum Job {
     ExpireTtl { key: Key, written: Revision, after: Duration },
     Deregister { key: Key, created: Revision, after: Duration },
     EndSession { id: String, written: Revision, after: Duration },
+    EndSessionWithMember { id: String, member: u64 },
     EndLockDelay { key: String, written: Revision, after: Duration },
 }
 
@@ -72,6 +78,9 @@ pub(super) fn of_session(catalog: &Catalog, session: &Stored<Session>) -> Option
     if !sessions::is_healthy(catalog, session) {
         return Some(Job::EndSession { id, written: Revision::MAX, after: Duration::ZERO });
     }
+    if let Some(member) = session.member {
+        return Some(Job::EndSessionWithMember { id, member });
+    }
     let after = SESSION_TTL_FACTOR * Duration::from_millis(session.ttl_ms?);
     Some(Job::EndSession { id, written: session.mod_revision, after })
 }
@@ -93,6 +102,7 @@ impl Job {
                 }
                 return keep_probing(&registry, key, kind, script.as_ref(), schedule).await;
             }
+            Job::EndSessionWithMember { id, member } => return end_with_member(&registry, id, *member).await,
             Job::ExpireTtl { after, .. }
             | Job::Deregister { after, .. }
             | Job::EndSession { after, .. }
@@ -135,7 +145,26 @@ impl Job {
                     txn.set_lock_delay(key, None);
                 }
             }
-            Job::Probe { .. } | Job::EndSession { .. } => {}
+            Job::Probe { .. } | Job::EndSession { .. } | Job::EndSessionWithMember { .. } => {}
+        }
+    }
+}
+
+/// Ends a session once its member has been out for long enough.
+async fn end_with_member(registry: &Registry, id: &str, member: u64) {
+    // Looks are counted, and not time, so that a pause of this process is not held against the other member.
+    let mut outage = Duration::ZERO;
+    loop {
+        sleep(MEMBER_POLL_INTERVAL).await;
+        outage = if registry.backend.is_out(member) { outage + MEMBER_POLL_INTERVAL } else { Duration::ZERO };
+        if outage >= MEMBER_OUTAGE_MAX {
+            reached!("a session without a TTL ends with its member");
+            match registry.expire_session(id, Revision::MAX, Duration::ZERO).await {
+                Ok(()) => return,
+                Err(error) => {
+                    tracing::debug!(session = id, %error, "cannot end the session of a lost member yet")
+                }
+            }
         }
     }
 }

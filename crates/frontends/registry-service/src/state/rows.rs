@@ -48,6 +48,9 @@ pub(crate) struct Session {
     pub ttl_ms: Option<u64>,
     pub lock_delay_ms: u64,
     pub behavior: Behavior,
+    /// The member whose failure ends the session, in place of the shared node's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub member: Option<u64>,
     /// Sessions of earlier releases may lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub as_written: Option<AsWritten>,
