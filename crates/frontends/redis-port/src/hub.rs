@@ -20,6 +20,7 @@ use types::sync::lock;
 use crate::client::{Client, Mail, micros};
 use crate::client_limits::ClientLimits;
 use crate::followers::{Followers, Orphans};
+use crate::listings::GivenSlots;
 use crate::past_leaders::PastLeaders;
 use crate::replacement::ReplacementState;
 use crate::sentinel::events::View;
@@ -49,6 +50,7 @@ pub(crate) struct Hub {
     pub(crate) share: FairShare,
     pub(crate) followers: Followers,
     pub(crate) past_leaders: PastLeaders,
+    pub(crate) given_slots: GivenSlots,
     pub(crate) replacement: ReplacementState,
     /// What Sentinel's subscribers were last told.
     pub(crate) sentinel_view: Mutex<Option<View>>,
@@ -95,6 +97,7 @@ impl Hub {
             share: FairShare::default(),
             followers: Followers::new(orphans),
             past_leaders: PastLeaders::default(),
+            given_slots: GivenSlots::default(),
             replacement: ReplacementState::default(),
             sentinel_view: Mutex::default(),
             named_leader: Mutex::default(),
@@ -135,12 +138,7 @@ impl Hub {
         };
         let links = (0..layout.shard_count()).map(link_to).collect();
         let new = Arc::new(Shards::new(layout, links, RedisModel::is_cluster_enabled(keyspace)));
-        for transfer in new.layout.pending() {
-            let is_own = transfer.source < new.count() && new.is_led_by(transfer.source, self.member());
-            if let Some(target) = new.links.get(transfer.target).filter(|_| is_own) {
-                *lock(&target.last_given) = Some(std::time::Instant::now());
-            }
-        }
+        self.given_slots.note(self, &old, &new);
         self.shards.send_replace(new.clone());
         self.update_change_reports(&lock(&self.tracker));
         if !(0..new.count().max(old.count())).all(|shard| new.shares(shard, &old)) {

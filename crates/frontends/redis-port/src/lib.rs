@@ -35,6 +35,7 @@ mod housekeeping;
 mod hub;
 mod invalidations;
 mod latency;
+mod listings;
 mod local_reads;
 mod lookahead;
 mod meter;

@@ -20,7 +20,7 @@ pub(crate) const PAST_LEADERS: Method<String, Vec<PastLeader>> =
     Method::new("redis.past-leaders", Codec::WIRE, Codec::WIRE);
 
 /// How old the list of primaries may be that a client has when it connects.
-const CLIENT_MAP_AGE_MAX: Duration = Duration::from_secs(300);
+pub(crate) const CLIENT_MAP_AGE_MAX: Duration = Duration::from_secs(300);
 
 const INTERVAL: Duration = Duration::from_millis(100);
 

@@ -23,6 +23,8 @@ sim_hooks::bugs! {
     DeposedMasterKeepsPopping,
     /// After a leader move, a Redis Cluster client's listings miss that shard
     ScanMissesMovedShard,
+    /// `SCAN` and `KEYS` miss the keys that a reshard has just taken from a shard
+    ScanMissesMovingSlots,
     /// The writes that a client has pipelined behind a `BRPOP` that waits are neither run nor answered
     CommandsBehindWaitAreDropped,
 }

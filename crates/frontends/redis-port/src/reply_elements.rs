@@ -1,4 +1,4 @@
-//! Finds the replies to a transaction's commands in the reply to its `EXEC`.
+//! Finds the elements of an array: the replies in that of an `EXEC`, or the keys of a listing.
 
 use redis_machine::parse_i64;
 

@@ -1,28 +1,24 @@
 //! Redis Cluster: finds a command's shard, redirects clients, and runs the commands that concern several shards.
 
 use std::pin::pin;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use redis_machine::args::is;
 use redis_machine::{Commands, Error, Outcome, Output, Result, Route, Spec, flag, parse_i64, slot_of};
 use redis_store::{Mode, Replies};
 use serving::lifecycle::RoundTime;
-use sim_hooks::{knob, planted};
-use types::sync::lock;
+use sim_hooks::knob;
 
 use crate::batches::{Failure, execute};
 use crate::delivery::{deliver_invalidations, fail, fail_traced};
 use crate::moves::{PAUSE_MAX, WAIT_MAX, follow_layout};
 use crate::pipeline::{is_subscription, may_write};
-use crate::recording;
 use crate::session::Session;
 use crate::shards::Shards;
+use crate::{listings, recording};
 
 pub(crate) const CROSS_SLOT: Error = Error::fixed("CROSSSLOT Keys in request don't hash to the same slot");
-
-/// A `SCAN` cursor holds the shard above the 32 bits that a shard uses.
-const CURSOR_SHARD_SHIFT: u32 = 32;
 
 knob! {
     /// A command for up to this many shards runs on one after the other.
@@ -33,7 +29,7 @@ knob! {
 const SHARDS_AT_ONCE: usize = 32;
 
 /// How a command that concerns several shards ended.
-enum Attempt {
+pub(crate) enum Attempt {
     Answered,
     /// It has to wait for a newer layout.
     Outdated,
@@ -159,14 +155,14 @@ pub(crate) async fn run_subscriptions(session: &mut Session) {
 }
 
 /// The shards in the order in which a command reaches them. The first has a round of its own, so a command that it refuses runs nowhere.
-fn rounds(shards: &[usize]) -> Vec<&[usize]> {
+pub(crate) fn rounds(shards: &[usize]) -> Vec<&[usize]> {
     let (first, others) = shards.split_at(shards.len().min(1));
     let at_once = if shards.len() > SEQUENTIAL_SHARDS_MAX.get() { SHARDS_AT_ONCE } else { 1 };
     first.chunks(1).chain(others.chunks(at_once)).collect()
 }
 
 /// Runs `commands` on all shards of a round at once.
-async fn run_round(
+pub(crate) async fn run_round(
     session: &Session,
     round: &[usize],
     commands: &Commands,
@@ -189,40 +185,23 @@ async fn attempt(
     if spec.has(flag::WRITE) && session.shards.layout.is_moving() {
         return Ok(Attempt::Outdated);
     }
+    match spec.name {
+        "scan" => return listings::scan(session, args, out).await,
+        "keys" => return listings::keys(session, args, out).await,
+        _ => {}
+    }
     let is_everywhere = !spec.has(flag::READ | flag::WRITE) || session.shards.count() == 1;
+    let flushed =
+        matches!(spec.name, "flushall" | "flushdb").then(|| listings::covered_slots(session, Duration::ZERO));
+    let has_flushed_slots = |shard: usize| {
+        let slots = session.shards.layout.map.slots_of(shard);
+        flushed.as_ref().is_some_and(|flushed| !slots.intersection(flushed).is_empty())
+    };
     let is_chosen = |shard: &usize| {
-        is_everywhere
-            || session.hub.is_primary(&session.shards, *shard)
-            || (matches!(spec.name, "scan" | "keys" | "flushall" | "flushdb") && was_primary(session, *shard))
+        is_everywhere || session.hub.is_primary(&session.shards, *shard) || has_flushed_slots(*shard)
     };
     let shards: Vec<_> = (0..session.shards.count()).filter(is_chosen).collect();
-    if spec.name == "scan" {
-        scan(session, spec, args, &shards, out).await.map(|()| Attempt::Answered)
-    } else {
-        gather(session, spec, args, &shards, out).await
-    }
-}
-
-/// Whether the client may still take this member for a shard's primary. Nothing tells it otherwise while it names no key, so it
-/// would miss the shard. A former primary of Redis still has its keys, too. Likewise, a client that connected before a split may not
-/// know the shard that this member's slots went to.
-fn was_primary(session: &Session, shard: usize) -> bool {
-    planted!(ScanMissesMovedShard => return false);
-    let (link, connected) = (&session.shards.links[shard], session.client.connected);
-    let has_led = session.hub.past_leaders.includes(link.link.group(), session.hub.member(), connected);
-    let has_given = lock(&link.last_given).is_some_and(|given| given > connected);
-    has_led || has_given
-}
-
-async fn run_on(
-    session: &Session,
-    shard: usize,
-    spec: &Spec,
-    args: &[&[u8]],
-) -> std::result::Result<Outcome, Failure> {
-    let mut commands = Commands::default();
-    commands.push(args);
-    execute(session, shard, &mut commands, mode_of(spec)).await
+    gather(session, spec, args, &shards, out).await
 }
 
 fn mode_of(spec: &Spec) -> Mode {
@@ -230,7 +209,7 @@ fn mode_of(spec: &Spec) -> Mode {
 }
 
 /// Splits off a reply's first line, and reads the number in it.
-fn split_header(reply: &[u8]) -> (i64, &[u8]) {
+pub(crate) fn split_header(reply: &[u8]) -> (i64, &[u8]) {
     let end = reply.iter().position(|byte| *byte == b'\r').unwrap_or(0);
     (reply.get(1..end).and_then(parse_i64).unwrap_or(0), reply.get(end + 2..).unwrap_or_default())
 }
@@ -264,13 +243,8 @@ async fn gather(
             replies.push(outcome.replies);
         }
     }
-    let total = replies.iter().map(|reply| split_header(reply).0).sum::<i64>();
     match spec.name {
-        "dbsize" => out.integer(total),
-        "keys" => {
-            out.array(total as usize);
-            replies.iter().for_each(|reply| out.bytes.extend_from_slice(split_header(reply).1));
-        }
+        "dbsize" => out.integer(replies.iter().map(|reply| split_header(reply).0).sum::<i64>()),
         "randomkey" => {
             replies.retain(|reply| !split_header(reply).1.is_empty());
             match (session.hub.next_seed() as usize).checked_rem(replies.len()) {
@@ -282,39 +256,4 @@ async fn gather(
         _ => out.bytes = replies.swap_remove(0),
     }
     Ok(Attempt::Answered)
-}
-
-async fn scan(
-    session: &Session,
-    spec: &Spec,
-    args: &[&[u8]],
-    shards: &[usize],
-    out: &mut Output,
-) -> std::result::Result<(), Failure> {
-    let Some(cursor) = parse_i64(args[1]).and_then(|cursor| usize::try_from(cursor).ok()) else {
-        out.error(&Error::new("invalid cursor"));
-        return Ok(());
-    };
-    let first_from = |start: usize| shards.iter().copied().find(|shard| *shard >= start);
-    out.array(2);
-    let Some(shard) = first_from(cursor >> CURSOR_SHARD_SHIFT) else {
-        out.field("0").array(0);
-        return Ok(());
-    };
-    let position = cursor.saturating_sub(shard << CURSOR_SHARD_SHIFT).to_string();
-    let reply =
-        run_on(session, shard, spec, &[&[args[0], position.as_bytes()], &args[2..]].concat()).await?.replies;
-    let (digit_count, rest) = split_header(split_header(&reply).1);
-    let Some((digits, [_, _, keys @ ..])) =
-        rest.split_at_checked(digit_count as usize).filter(|_| reply.starts_with(b"*"))
-    else {
-        out.bytes = reply;
-        return Ok(());
-    };
-    let next = match parse_i64(digits).unwrap_or(0) as usize {
-        0 => first_from(shard + 1).unwrap_or(0) << CURSOR_SHARD_SHIFT,
-        position => shard << CURSOR_SHARD_SHIFT | position,
-    };
-    out.field(&next.to_string()).bytes.extend_from_slice(keys);
-    Ok(())
 }

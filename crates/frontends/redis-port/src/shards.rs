@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
 
 use redis_machine::reshard::Layout;
 use redis_machine::{DbKey, SLOTS};
@@ -31,8 +30,6 @@ pub(crate) struct ShardLink {
     used_keys: Mutex<BTreeMap<DbKey, usize>>,
     /// The first of them was added.
     pub(crate) has_used_keys: Notify,
-    /// When a reshard was last seen to move slots to it from a shard that this member led.
-    pub(crate) last_given: Mutex<Option<Instant>>,
 }
 
 /// Never changed: a reshard replaces it, and each connection takes up the new one between two batches.
@@ -53,7 +50,6 @@ impl ShardLink {
             departures: Departures::default(),
             used_keys: Mutex::default(),
             has_used_keys: Notify::new(),
-            last_given: Mutex::default(),
         })
     }
 

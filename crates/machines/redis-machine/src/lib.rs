@@ -91,7 +91,7 @@ pub use request::{
 pub use rights::{Access, CommandRights, KeyRange, Rights};
 pub use script_reads::ScriptReads;
 pub use settings::Settings;
-pub use slot::{SLOTS, ShardPosition, slot_of};
+pub use slot::{SLOT_SHIFT, SLOTS, ShardPosition, slot_of};
 pub use snapshot::Snapshot;
 pub use spec::{Keys, Route, Spec, Table, flag};
 pub use state::Counters;

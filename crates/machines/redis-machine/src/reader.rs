@@ -347,6 +347,11 @@ impl StateGuard<'_> {
         seed_steps(&self.0)
     }
 
+    /// The slots that it owns; none before its first reshard.
+    pub fn owned_slots(&self) -> crate::reshard::SlotSet {
+        self.0.ownership.as_ref().map(|ownership| ownership.owned.clone()).unwrap_or_default()
+    }
+
     /// Whether a reshard has given it slots, or left it some.
     pub fn has_assigned_slots(&self) -> bool {
         self.0.ownership.as_ref().is_some_and(|ownership| !ownership.owned.is_empty())

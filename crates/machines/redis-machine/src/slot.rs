@@ -7,6 +7,9 @@ use crc::{CRC_16_XMODEM, Crc, Table};
 /// The number of slots.
 pub const SLOTS: usize = 16_384;
 
+/// The hash of a key, and so a cursor of `SCAN`, has the slot above this many bits.
+pub const SLOT_SHIFT: u32 = u32::BITS - SLOTS.ilog2();
+
 static CRC: Crc<u16, Table<16>> = Crc::<u16, Table<16>>::new(&CRC_16_XMODEM);
 
 /// What a front-end takes a shard of a Redis Cluster to be.

@@ -6,16 +6,13 @@ use std::sync::{Arc, OnceLock};
 
 use super::relocation::Walk;
 use super::size::{allocation_size, slack};
-use crate::slot::{SLOTS, slot_of};
+use crate::slot::{SLOT_SHIFT, slot_of};
 
 const BLOB_INLINE_MAX: usize = 22;
 const NAME_INLINE_MAX: usize = 26;
 
 /// A shorter HyperLogLog is counted too quickly to be worth the memory of a [`Growable`].
 const CACHED_LEN_MIN: usize = 128;
-
-/// The hash of a key has its slot above this many bits.
-pub(super) const SLOT_SHIFT: u32 = u32::BITS - SLOTS.ilog2();
 
 /// A string value or an element of a collection.
 #[derive(Clone, Debug)]

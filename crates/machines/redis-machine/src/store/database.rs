@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use state_machine::Version;
 
-use super::blob::{Blob, Name, SLOT_SHIFT, hash_of_key};
+use super::blob::{Blob, Name, hash_of_key};
 use super::entry::{Entry, Measure};
 use super::key_tree::{KeyTree, PREFETCH_MAX};
 use super::relocation::{Resume, Walk};
@@ -12,6 +12,7 @@ use super::size::Size;
 use super::tree::Tree;
 use super::value::Value;
 use crate::reshard::SlotRange;
+use crate::slot::SLOT_SHIFT;
 
 /// Fewer keys mostly stay in the processor's cache, and prefetching them costs more than it saves.
 const PREFETCH_KEYS_MIN: usize = 1 << 14;

@@ -5,15 +5,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use keyspaces::{GroupId, Keyspaces};
-use redis_machine::Commands;
 use redis_machine::fallback::Record;
+use redis_machine::reshard::{Report, SlotSet, Step};
+use redis_machine::{Commands, Request};
 use rpc::{Codec, Declined, Method};
 use service_kit::Host;
+use types::Wire;
 
 use super::Link;
 use super::route::Replica;
 use crate::shard::publish::serving_replica;
-use crate::shard::{RunError, Shard};
+use crate::shard::{Mode, RunError, Shard};
 
 const COUNT_SUBSCRIBERS: Method<CountSubscribers, Bytes> =
     Method::new("redis.count_subscribers", Codec::WIRE, Codec::WIRE);
@@ -68,6 +70,23 @@ impl Link {
                 Replica::Local(shard) => query.run(&shard).await,
                 Replica::Remote(remote) => remote.query(&COUNT_SUBSCRIBERS, &query).await,
             }
+        })
+    }
+
+    /// The slots that the shard owns during a reshard, with every step that was committed before this call.
+    ///
+    /// # Errors
+    /// The shard is not available.
+    pub fn owned_slots(&self) -> BoxFuture<'_, Result<SlotSet, RunError>> {
+        Box::pin(async move {
+            if let Some(shard) = self.local() {
+                shard.barrier().await?;
+                return Ok(shard.inspect(|state| state.owned_slots()).await);
+            }
+            // Every release answers this step, which changes nothing.
+            let replies = self.run(&mut Request::Reshard(Step::Inspect), Mode::Log).await?.replies;
+            let report = Report::from_bytes(replies.into());
+            report.map(|report| report.owned).map_err(|error| RunError::Unavailable(error.to_string()))
         })
     }
 

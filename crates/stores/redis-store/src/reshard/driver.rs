@@ -295,10 +295,8 @@ impl Driver {
     }
 
     async fn finish(&self, keyspace: &Keyspace, layout: &Layout) -> Result<(), Obstacle> {
-        // Whoever watches a cancelled reshard gets the time to see that.
-        if layout.group_count() > layout.shard_count() || layout.cancellation().is_some() {
-            sleep(SETTLE_TIME).await;
-        }
+        // Every front-end gets the time to take up the last map, and whoever watches a cancelled reshard to see that.
+        sleep(SETTLE_TIME).await;
         check_owners(&self.host, &self.keyspaces, keyspace, layout).await?;
         tracing::info!(keyspace = self.name, "all slots of the reshard have moved");
         // After a cancellation that came meanwhile, shards may be in the next epoch already.
