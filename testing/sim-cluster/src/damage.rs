@@ -46,7 +46,7 @@ pub fn flip_bits(
     site.change(Lane::Members, node, lasts, &[&[Step::Hold, Step::Mend]])
 }
 
-/// Parts of what doctor rightly still reports after a repair, or after the memory-only keyspace was emptied.
+/// Parts of what doctor rightly still reports after a repair, or after a keyspace that skips syncs or has no files has lost writes.
 pub fn findings(site: &Site) -> Vec<String> {
     let repaired = site.damaged.into_iter().flat_map(|node| doctor::repaired_damage(site.cluster.name(node)));
     let suspects = site.damaged.into_iter().chain(site.cloned);
@@ -56,5 +56,7 @@ pub fn findings(site: &Site) -> Vec<String> {
             site.cluster.name(node)
         )
     });
-    repaired.chain(old).chain([format!("keyspace {MEMORY_ONLY_KEYSPACE} lost its data")]).collect()
+    let losses =
+        [format!("keyspace {MEMORY_ONLY_KEYSPACE} lost its data"), crate::power_cuts::LOSS_REPORT.to_owned()];
+    repaired.chain(old).chain(losses).collect()
 }

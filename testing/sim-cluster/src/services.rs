@@ -37,7 +37,9 @@ use crate::site::Site;
 use crate::sql::Application;
 use crate::sql::hangs::{self, Payouts};
 use crate::system_quota::SystemQuota;
-use crate::{consul_nodes, mild, old_ids, outages, outside, races, round_trips, wrong_clock};
+use crate::{
+    consul_nodes, mild, moving_keys, old_ids, outages, outside, power_cuts, races, round_trips, wrong_clock,
+};
 
 /// The service whose keyspace has no files.
 pub const MEMORY_ONLY: &str = "memory-only";
@@ -58,6 +60,8 @@ const NEVER_REFUSED: &[&str] = &[
     "sql", "sagas", "registry", "gateway", "jobs", "placed-jobs", "consul-locks", "memcached-tickets", "zookeeper-tickets", mild::SERVICE,
     crate::traces::SERVICE, "admin-api",
 ];
+
+const JUDGING_HISTORY: &[Feature] = &[Feature::Archive, Feature::Bucket, Feature::Restore, Feature::Disks];
 
 const REDIS: Option<&str> = Some("--model redis");
 const PLACED_REDIS: Option<&str> = Some("--model redis --replicas 3");
@@ -160,6 +164,13 @@ const EXTRAS: &[Service] = &[
     // These features would judge its power cuts and clocks as well.
     service!(wrong_clock::SERVICE, 8, Inserts(RedisKeys(wrong_clock::KEYSPACE))).on(wrong_clock::KEYSPACE, PLACED_REDIS).afterwards(wrong_clock::check)
         .excluding(&[Feature::Archive, Feature::Bucket, Feature::Restore, Feature::Disks]),
+    // These features would take the writes that their power cuts lose for a fault.
+    service!("power-cuts", 6, Inserts(RedisKeys(power_cuts::KEYSPACE))).on(power_cuts::KEYSPACE, REDIS)
+        .afterwards(|site| power_cuts::check(site, power_cuts::KEYSPACE)).excluding(JUDGING_HISTORY),
+    service!("placed-power-cuts", 4, Inserts(RedisKeys(power_cuts::PLACED_KEYSPACE))).on(power_cuts::PLACED_KEYSPACE, PLACED_REDIS)
+        .afterwards(|site| power_cuts::check(site, power_cuts::PLACED_KEYSPACE)).excluding(JUDGING_HISTORY),
+    service!("moving-keys", 4, Inserts(RedisKeys(moving_keys::KEYSPACE))).on(moving_keys::KEYSPACE, Some("--model redis --shards 2 --replicas 3"))
+        .afterwards(moving_keys::check).excluding(JUDGING_HISTORY),
     service!(crate::traces::SERVICE, 8, Locks).afterwards(crate::traces::check),
     service!(SYSTEM_QUOTA, 50, |cluster| SystemQuota::new(cluster)?).in_system(),
     // Only if it is named, since its short retention allows no other workload in `system`. These features can lose commits.

@@ -13,6 +13,7 @@ pub enum Aim {
 const RUNS: &[(Aim, &str)] = &[
     (Aim::Marks, "$sim-cluster --seeds 3 --plain --members 4 --service redis-races --service slot-races --service memcached-races --service zookeeper-races"),
     (Aim::Marks, "$sim-cluster --seeds 2 --plain --members 3 --service replica-races"),
+    (Aim::Marks, "$sim-cluster --seed 1 --plain --members 3 --service power-cuts --service moving-keys"),
     (Aim::Marks, "$sim-cluster --seed 1 --plain --members 3 --service lock-races --service transaction-races --service outbox-races"),
     (Aim::Marks, "$sim-cluster --seed 1 --plain --members 3 --service registry-races --service gateway-races --service gateway-api"),
     (Aim::Marks, "$sim-cluster --seed 1 --plain --with knobs --with buggify --members 3 --service subscribers --service hung-holders"),
@@ -32,6 +33,9 @@ const RUNS: &[(Aim, &str)] = &[
     (Aim::Faults, "$sim-cluster --seeds 24 --service hung-backends"),
     (Aim::Faults, "$sim-cluster --seeds 12 --service hung-holders"),
     (Aim::Faults, "$sim-cluster --seeds 12 --service wrong-clock"),
+    (Aim::Faults, "$sim-cluster --seeds 12 --service power-cuts"),
+    (Aim::Faults, "$sim-cluster --seeds 12 --service placed-power-cuts"),
+    (Aim::Faults, "$sim-cluster --seeds 12 --service moving-keys"),
     (Aim::Faults, "$sim-cluster --seeds 15 --service old-ids"),
     (Aim::Faults, "$sim-cluster --seeds 50 --mirror"),
     (Aim::Faults, "$sim-cluster --seeds 30 --service hung-transactions"),

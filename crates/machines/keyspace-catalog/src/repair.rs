@@ -29,6 +29,19 @@ impl Catalog {
         Some(next.following(members))
     }
 
+    /// As [`with_survivor`](Catalog::with_survivor), for a group whose other hosts are still there. A keyspace that is on every member
+    /// stays so: each of the other members gets a new replica.
+    pub fn with_copies_of(&self, id: GroupId, survivor: Replica, members: &[Member]) -> Option<Catalog> {
+        let mut next = self.with_survivor(id, survivor, members)?;
+        if !self.group(id)?.0.is_placed() {
+            next = self.clone();
+            let group = next.groups_mut().find(|group| group.id == id)?;
+            (group.replicas, group.moving) = (vec![survivor], None);
+            group.last_serial += 1;
+        }
+        Some(next.following(members))
+    }
+
     /// The catalog after `repair-quorum`, in which `survivor` is the only replica of its group, even if this catalog had retired it
     /// or not heard of it yet. A group on every member that was never rebuilt is left as it is.
     #[must_use]
@@ -68,5 +81,19 @@ mod tests {
             assert!(planned.is_retired(GroupId(1), lost));
             assert!(!planned.is_retired(GroupId(1), survivor) && !planned.is_retired(GroupId(2), lost));
         }
+    }
+
+    #[test]
+    fn a_keyspace_that_is_copied_from_one_replica_stays_on_every_member() {
+        let cluster = (1..=3).fold(Topology::default(), |cluster, id| cluster.with_member(NodeId(id), None));
+        let Topology { catalog, members } = cluster.with_keyspace(&Spec::new("jobs", "redis", 1)).unwrap();
+        let [survivor, other] = [1, 2].map(|id| Replica { member: NodeId(id), serial: 0 });
+
+        let catalog = catalog.with_copies_of(GroupId(1), survivor, &members).unwrap();
+        let (keyspace, group) = catalog.group(GroupId(1)).unwrap();
+        assert!(!keyspace.is_placed());
+        assert_eq!(Vec::from_iter(group.replicas.iter().map(|replica| replica.serial)), [0, 1, 1]);
+        assert!(catalog.is_retired(GroupId(1), other) && !catalog.is_retired(GroupId(1), survivor));
+        assert_eq!(catalog.with_copies_of(GroupId(1), other, &members), None, "only one repair wins");
     }
 }

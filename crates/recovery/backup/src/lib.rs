@@ -46,7 +46,7 @@ pub fn start(context: &Context, setup: &mut Setup) -> Result<Arc<Cluster>, Failu
     let backups = backups::Backups::start(cluster.clone());
     pause::serve(&cluster);
     drill::start(&cluster, context.config.backup.is_some(), setup);
-    setup.routes.push(repair::start(&cluster));
+    setup.routes.push(repair::route(&cluster));
     setup.add(routes::routes(&backups, context.config.allows_anonymous_backups), backups.clone());
     setup.routes.extend(any_model::routes(context, cluster.clone()));
     saved::start(context, setup);

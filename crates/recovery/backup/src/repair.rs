@@ -1,37 +1,18 @@
 //! Finds the shards of a keyspace that have lost their quorum, and lets the survivor with the newest log go on alone.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use api_types::backup::repair::{PATH, RepairReport, RepairRequest, ShardReport};
 use futures_util::future::join_all;
 use http::Request;
-use keyspaces::{DEFAULT, Group, GroupId, Keyspaces, SYSTEM};
+use keyspaces::{DEFAULT, Group, SYSTEM};
 use replica_reader::{Cluster, Positions};
-use rpc::{Codec, Method};
 use service_kit::{ApiError, Identity, Route, json};
 use serving::http::Body;
 use serving::routes::{Access, Operation, Outcome, Schema, handler, path_parameter};
 use types::NodeId;
 
-/// The arguments of [`Keyspaces::repair`].
-const REPAIR: Method<(u64, bool), Result<LogEnd, String>> =
-    Method::new("backup.repair", Codec::JSON, Codec::JSON);
-
-/// A replica loads its whole state when it is opened.
-const TIMEOUT: Duration = Duration::from_secs(600);
-const START_PAUSE: Duration = Duration::from_millis(50);
-
-/// The epoch and the slot of a log's last entry.
-type LogEnd = (u64, u64);
-
-/// Answers the other members from now on.
-pub(crate) fn start(cluster: &Arc<Cluster>) -> Route {
-    let (host, keyspaces) = (cluster.host(), cluster.keyspaces().clone());
-    host.keep_serving(host.rpc().serve(&REPAIR, move |(group, goes_on_alone)| {
-        let keyspaces = keyspaces.clone();
-        async move { Ok(restart(&keyspaces, GroupId(group), goes_on_alone).await) }
-    }));
+pub(crate) fn route(cluster: &Arc<Cluster>) -> Route {
     let operation =
         Operation::new("keyspaces", "repairKeyspace", "Repair shards that have lost their quorum")
             .path("keyspace", Schema::STRING, "Any keyspace with shards but default and system.")
@@ -104,7 +85,7 @@ async fn repair_shard(
         error =
             Some(format!("a replica that may have the newest log has not answered ({failure}); try again"));
     } else if is_accepted {
-        match go_on_from_best(cluster, group.id, &survivors).await {
+        match cluster.keyspaces().go_on_from_longest_log(group.id, &survivors).await {
             Ok(member) => repaired_from = Some(cluster.replicas().name_of(member)),
             Err(why) => error = Some(why),
         }
@@ -112,41 +93,4 @@ async fn repair_shard(
     let names =
         |members: Vec<NodeId>| members.into_iter().map(|member| cluster.replicas().name_of(member)).collect();
     Some(ShardReport { shard, survivors: names(survivors), lost: names(lost), repaired_from, error })
-}
-
-async fn go_on_from_best(cluster: &Cluster, group: GroupId, survivors: &[NodeId]) -> Result<NodeId, String> {
-    let (mut best, mut refusal) = (None, "no replica has survived".to_owned());
-    for &member in survivors {
-        // A survivor that falls silent may be the best, so that ends the repair. One with unusable files is passed over.
-        let end = if survivors.len() == 1 {
-            Ok(LogEnd::default())
-        } else {
-            call(cluster, member, group, false).await?
-        };
-        match end {
-            Ok(end) => best = best.max(Some((end, member))),
-            Err(why) => refusal = why,
-        }
-    }
-    let (_, member) = best.ok_or(refusal)?;
-    call(cluster, member, group, true).await?.map(|_| member)
-}
-
-async fn call(
-    cluster: &Cluster,
-    member: NodeId,
-    group: GroupId,
-    goes_on_alone: bool,
-) -> Result<Result<LogEnd, String>, String> {
-    if member == cluster.me() {
-        return Ok(restart(cluster.keyspaces(), group, goes_on_alone).await);
-    }
-    let answer = cluster.host().rpc().call(member, &REPAIR, &(group.0, goes_on_alone), TIMEOUT).await;
-    answer.map_err(|error| format!("member {}: {error}", cluster.replicas().name_of(member)))
-}
-
-async fn restart(keyspaces: &Keyspaces, group: GroupId, goes_on_alone: bool) -> Result<LogEnd, String> {
-    let survey = keyspaces.repair(group, goes_on_alone).await.map_err(|error| error.to_string())?;
-    timing::wait_until(TIMEOUT, START_PAUSE, || keyspaces.group(group).is_some()).await;
-    Ok((survey.last_epoch, survey.last.0))
 }

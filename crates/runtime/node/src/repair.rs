@@ -6,7 +6,8 @@
 //! ```
 //!
 //! From then on, what the survivor holds counts as committed. What it lacks is lost, even if a majority without it had acknowledged that.
-//! So no server ever does this by itself. If one of the other members reaches the survivor, it is told that it was removed.
+//! So a server does this by itself only after a power cut, and only where the operator has chosen to skip syncs.
+//! If one of the other members reaches the survivor, it is told that it was removed.
 //!
 //! # Source
 //! etcd's `--force-new-cluster`; Ongaro's dissertation §4.2 on why a quorum cannot be given up without a person.

@@ -120,12 +120,12 @@ impl Stores {
         let first = intact.map_or(index.first, |intact| intact.tail_start(state.applied.0));
         let mut recovery =
             log.load(index, first).map_err(|error| log_failure(error, &identity, &log_path))?;
-        // A sole member has no peer to repair its log, and none that could hold entries that it lacks.
-        let is_alone = state.members.as_ref().is_some_and(|members| members.membership.members.len() == 1);
-        if may_have_lost_tail(&member) && !is_alone {
+        if may_have_lost_tail(&member) {
             tracing::warn!(path = %log_path.display(), "the machine went down while the log was not synced");
             reached!("a log that was not synced may have lost its tail");
             recovery.tail_damaged = true;
+            // Unsynced sectors reach the disk in any order, so holes are no sign of a faulty disk.
+            recovery.damaged = 0;
         }
         let mut staged = Staged::files(member.join(staging::DIRECTORY), keys);
         staged.clear().map_err(|source| StartError::System {

@@ -3,6 +3,7 @@
 //! A killed process loses nothing, but a crash of the machine loses the end of the log without a trace. A member that voted as if its
 //! log were whole could then elect a leader that lacks committed entries. So the file `member/unsynced` names the boot in which syncs
 //! are skipped, and a clean stop removes it. A member that finds another boot there does not vote until a leader has repaired its log.
+//! If too few replicas vote to elect a leader, one goes on alone (`keyspaces::power_cut`). So does the only replica of a group.
 //!
 //! Votes, epochs, truncations and compactions are always synced.
 
@@ -42,6 +43,21 @@ pub(crate) fn forget_lost_tail(member: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed.and_then(|()| fs::File::open(member)?.sync_all()),
     }
+}
+
+/// Makes durable all that has been written to the log in this directory, beside the disk thread.
+pub(crate) fn sync_written(member: &Path) -> io::Result<()> {
+    if !member.join(MARKER).try_exists()? {
+        return Ok(());
+    }
+    for segment in fs::read_dir(member.join("log"))? {
+        match fs::File::open(segment?.path()) {
+            // A compaction has removed it, after a durable checkpoint.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            opened => opened?.sync_data()?,
+        }
+    }
+    Ok(())
 }
 
 impl UnsyncedLog {

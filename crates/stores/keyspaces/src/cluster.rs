@@ -19,6 +19,7 @@ use crate::error::KeyspaceError;
 use crate::etcd_model::{ETCD, EtcdReplica};
 use crate::group::RunningGroup;
 use crate::model::Model;
+use crate::power_cut::AfterPowerCut;
 use crate::repair::Repair;
 use crate::replicas::{LocalReplica, Supervised};
 use crate::restarts::FailedReplica;
@@ -65,6 +66,7 @@ pub(crate) struct Shared {
     pub(crate) disk_health: Arc<Mutex<DiskHealth>>,
     /// Waiting for the host.
     pub(crate) repairs: Mutex<Vec<Repair>>,
+    pub(crate) power_cuts: Mutex<BTreeMap<GroupId, AfterPowerCut>>,
 }
 
 /// What the host has started.
@@ -157,6 +159,7 @@ impl Keyspaces {
             census,
             disk_health,
             repairs: Mutex::default(),
+            power_cuts: Mutex::default(),
         }))
     }
 

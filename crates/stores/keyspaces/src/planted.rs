@@ -17,6 +17,10 @@ sim_hooks::bugs! {
     PlannerIgnoresMemory,
     /// A memory-only keyspace waits for good for the vote of a dead host
     CacheWaitsForTheDead,
+    /// A repair, and the recovery from a power cut, go on from the shortest log
+    ShortestLogGoesOn,
+    /// After a power cut, a shard goes on without the replica of a member that is still down
+    PowerCutWaitsForNobody,
     /// A member with slow links or little CPU keeps leading
     SlowMemberKeepsLeading,
     /// Leaders move although all members are equally slow

@@ -1,4 +1,4 @@
-//! Lets this member's replica of a group without a quorum go on alone, while the member serves everything else.
+//! Lets the replica with the longest log go on alone in a group without a quorum, while its member serves everything else.
 //!
 //! ```text
 //!   stop the replica ──▶ open its files ──▶ the catalog retires the others ──▶ record the fork ──▶ a membership of one in its log ──▶ start it
@@ -9,10 +9,13 @@
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
-use keyspace_catalog::{GroupId, Replica};
+use futures_util::future::{BoxFuture, join_all};
+use keyspace_catalog::{Catalog, GroupId, Replica};
 use node::{OfflineMember, Storage, Survey};
+use rpc::{Codec, Method};
+use sim_hooks::planted;
 use tokio::sync::oneshot;
+use types::NodeId;
 use types::sync::lock;
 
 use crate::cluster::{Keyspaces, unavailable};
@@ -25,33 +28,141 @@ use crate::model::Model;
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 const RELEASE_PAUSE: Duration = Duration::from_millis(200);
 
+/// A replica loads its whole state when it is opened.
+const CALL_TIMEOUT: Duration = Duration::from_secs(600);
+const START_PAUSE: Duration = Duration::from_millis(50);
+
+/// A group, and whether its replica goes on alone or is only surveyed.
+const REPAIR: Method<(u64, bool), Result<LogEnd, String>> =
+    Method::new("backup.repair", Codec::JSON, Codec::JSON);
+const AFTER_POWER_CUT: Method<u64, Result<LogEnd, String>> =
+    Method::new("keyspaces.after_power_cut", Codec::JSON, Codec::JSON);
+
+/// The epoch and the slot of a log's last entry.
+type LogEnd = (u64, u64);
+
+/// What is done with a replica while it is stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Work {
+    /// The end of its log is read.
+    Survey,
+    /// It becomes the only replica, because an operator has given the others up.
+    GoOnAlone,
+    /// It becomes the only replica, and the other hosts copy it.
+    GoOnAfterPowerCut,
+}
+
+/// The result of comparing the logs of a group.
+pub(crate) struct Comparison {
+    /// The member with the longest log.
+    pub(crate) longest: NodeId,
+    /// The members whose files cannot be used.
+    pub(crate) unusable: Vec<NodeId>,
+}
+
 /// Work on the files of a replica, which the host stops for it.
 pub(crate) struct Repair {
     pub(crate) group: GroupId,
     pub(crate) replica: Replica,
-    goes_on_alone: bool,
+    work: Work,
     reply: oneshot::Sender<Result<Survey, KeyspaceError>>,
 }
 
+/// Answers the other members, until it is dropped.
+pub(crate) async fn serve(keyspaces: Keyspaces) {
+    let serving = keyspaces.clone();
+    let _repairs = keyspaces.rpc().serve(&REPAIR, move |(group, goes_on_alone)| {
+        let keyspaces = serving.clone();
+        let work = if goes_on_alone { Work::GoOnAlone } else { Work::Survey };
+        async move { Ok(keyspaces.work_here(GroupId(group), work).await) }
+    });
+    let serving = keyspaces.clone();
+    let _power_cuts = keyspaces.rpc().serve(&AFTER_POWER_CUT, move |group| {
+        let keyspaces = serving.clone();
+        async move { Ok(keyspaces.work_here(GroupId(group), Work::GoOnAfterPowerCut).await) }
+    });
+    std::future::pending().await
+}
+
 impl Keyspaces {
-    /// Restarts this member's replica of a group, and returns what its files held. With `goes_on_alone` it is the only replica afterwards,
-    /// and the writes that it lacks are lost.
+    /// Makes the replica with the longest log among those of `survivors` the only one of its group, and returns its member. The writes
+    /// that it lacks are lost.
     ///
     /// # Errors
-    /// It does not run here, its files are not usable, or group 0 is not available.
-    pub fn repair(
+    /// A survivor does not answer, none has usable files, or group 0 is not available.
+    pub fn go_on_from_longest_log<'a>(
+        &'a self,
+        group: GroupId,
+        survivors: &'a [NodeId],
+    ) -> BoxFuture<'a, Result<NodeId, String>> {
+        Box::pin(async move {
+            let longest = self.compare_logs(group, survivors).await?.longest;
+            self.work_at(longest, group, Work::GoOnAlone).await??;
+            Ok(longest)
+        })
+    }
+
+    /// Restarts the replicas of `survivors`, unless there is only one.
+    pub(crate) async fn compare_logs(
         &self,
         group: GroupId,
-        goes_on_alone: bool,
-    ) -> BoxFuture<'_, Result<Survey, KeyspaceError>> {
-        Box::pin(async move {
-            let running = self.group(group).filter(|_| group != GroupId(0));
-            let replica = running.map(|running| running.replica).ok_or_else(no_replica)?;
-            let (reply, answer) = oneshot::channel();
-            self.repairs().push(Repair { group, replica, goes_on_alone, reply });
-            self.0.wake_host.notify_one();
-            answer.await.map_err(|_| unavailable("the member is stopping"))?
-        })
+        survivors: &[NodeId],
+    ) -> Result<Comparison, String> {
+        if let [longest] = *survivors {
+            return Ok(Comparison { longest, unusable: Vec::new() });
+        }
+        let surveys =
+            Vec::from_iter(survivors.iter().map(|&member| self.work_at(member, group, Work::Survey)));
+        let mut ends = Vec::new();
+        let mut unusable = Vec::new();
+        let mut refusal = "no replica has survived".to_owned();
+        for (&member, answer) in survivors.iter().zip(join_all(surveys).await) {
+            // A survivor that falls silent may be the best, so that ends the repair. One with unusable files is passed over.
+            match answer? {
+                Ok(end) => ends.push((end, member)),
+                Err(why) => {
+                    unusable.push(member);
+                    refusal = why;
+                }
+            }
+        }
+        let best = ends.iter().max();
+        planted!(ShortestLogGoesOn => let best = ends.iter().min());
+        Ok(Comparison { longest: best.ok_or(refusal)?.1, unusable })
+    }
+
+    /// The outer error says that `member` has not answered.
+    pub(crate) async fn work_at(
+        &self,
+        member: NodeId,
+        group: GroupId,
+        work: Work,
+    ) -> Result<Result<LogEnd, String>, String> {
+        if member == self.0.default.id() {
+            return Ok(self.work_here(group, work).await);
+        }
+        let answer = match work {
+            Work::GoOnAfterPowerCut => {
+                self.rpc().call(member, &AFTER_POWER_CUT, &group.0, CALL_TIMEOUT).await
+            }
+            Work::Survey | Work::GoOnAlone => {
+                self.rpc().call(member, &REPAIR, &(group.0, work == Work::GoOnAlone), CALL_TIMEOUT).await
+            }
+        };
+        answer.map_err(|error| format!("member {}: {error}", self.name_of(member)))
+    }
+
+    /// Has the host stop this member's replica for `work`, and waits until the replica runs again.
+    async fn work_here(&self, group: GroupId, work: Work) -> Result<LogEnd, String> {
+        let running = self.group(group).filter(|_| group != GroupId(0));
+        let replica = running.map(|running| running.replica).ok_or_else(|| no_replica().to_string())?;
+        let (reply, answer) = oneshot::channel();
+        self.repairs().push(Repair { group, replica, work, reply });
+        self.0.wake_host.notify_one();
+        let survey =
+            answer.await.map_err(|_| "the member is stopping")?.map_err(|error| error.to_string())?;
+        timing::wait_until(CALL_TIMEOUT, START_PAUSE, || self.group(group).is_some()).await;
+        Ok((survey.last_epoch, survey.last.0))
     }
 
     /// Whether a backup is being restored into the cluster, as far as this member has applied group 0.
@@ -83,27 +194,33 @@ impl Repair {
     async fn execute(&self, keyspaces: &Keyspaces) -> Result<Survey, KeyspaceError> {
         let (mut member, model) = self.open(keyspaces).await?;
         let survey = member.survey().clone();
-        if self.goes_on_alone {
-            let Repair { group, replica, .. } = *self;
-            keyspaces
-                .update_catalog(|catalog, members| {
-                    catalog.with_survivor(group, replica, members).ok_or_else(no_replica)
-                })
-                .await?;
+        let Repair { group, replica, work, .. } = *self;
+        if work == Work::Survey {
+            return Ok(survey);
+        }
+        let is_power_cut = work == Work::GoOnAfterPowerCut;
+        let retire_others = if is_power_cut { Catalog::with_copies_of } else { Catalog::with_survivor };
+        keyspaces
+            .update_catalog(|catalog, members| {
+                retire_others(catalog, group, replica, members).ok_or_else(no_replica)
+            })
+            .await?;
+        // A mirror has the history of its source, which still has the entries that were lost here.
+        let is_mirror = keyspaces.is_read_only() && keyspaces.relay().is_some();
+        if !(is_power_cut && is_mirror) {
             fork::raise_counters(&mut member, &*model, keyspaces.last_fork()?.as_ref());
             // Before the log goes on, so that no mirror or archive takes its new entries for those of the old history.
             let draw = |last| Some(fork::draw(ForkCause::Repair, &Fork::history_after(last), survey.time_ms));
             keyspaces.record_fork(&draw).await?;
-            supervisor::spawn_blocking(|| member.go_on_alone())
-                .await
-                .map_err(unavailable)?
-                .map_err(unavailable)?;
-            tracing::warn!(
-                group = group.0,
-                slot = survey.last.0,
-                "repaired a group: this replica goes on alone"
-            );
+            if is_power_cut {
+                keyspaces.record_loss(group, survey.time_ms).await?;
+            }
         }
+        supervisor::spawn_blocking(|| member.go_on_alone())
+            .await
+            .map_err(unavailable)?
+            .map_err(unavailable)?;
+        tracing::warn!(group = group.0, slot = survey.last.0, "repaired a group: this replica goes on alone");
         Ok(survey)
     }
 

@@ -10,8 +10,8 @@ use crate::cluster::{Keyspaces, Settings};
 use crate::error::GroupFailure;
 use crate::host::Host;
 use crate::{
-    addresses, commit_probe, disk_probe, first_raise, leadership, measure, memory_only, reconciler, remote,
-    space, starts, status,
+    addresses, commit_probe, disk_probe, first_raise, leadership, measure, memory_only, power_cut,
+    reconciler, remote, repair, space, starts, status,
 };
 
 /// Runs all replicas but that of group 0. Dropping it ends them as a crash would; [`stop`](Runner::stop) ends them in good order.
@@ -50,7 +50,9 @@ impl Runner {
             supervise("peer addresses", keyspaces.clone(), addresses::run),
             supervise("freeing disk space", keyspaces.clone(), space::run),
             supervise("memory-only keyspaces", keyspaces.clone(), memory_only::run),
+            supervise("recovery from power cuts", keyspaces.clone(), power_cut::run),
             Box::pin(remote::serve(keyspaces.clone())),
+            Box::pin(repair::serve(keyspaces.clone())),
             supervise("first version", keyspaces.clone(), first_raise::run),
         ] {
             supervisor::spawn_in(&mut background, task);

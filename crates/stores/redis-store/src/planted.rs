@@ -3,6 +3,8 @@
 sim_hooks::bugs! {
     /// A read-only script runs beside the log without waiting for earlier writes
     ScriptReadsOldState,
+    /// With `--durability memory`, a reshard deletes keys whose copies are not synced, so a power cut loses keys of any age
+    ReshardStepsAreNotSynced,
     /// Connections whose writes were merged all get the replies of the first one
     ReplyToWrongConnection,
     /// A write that a long script has held up polls for the shard, and loses it to the next script again and again

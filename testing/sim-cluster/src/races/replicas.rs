@@ -46,9 +46,7 @@ pub fn check(site: &mut Site) -> anyhow::Result<String> {
 /// With `--durability memory`, a power failure of a minority loses nothing, even if it hits the leader.
 fn lose_unsynced_log(site: &mut Site) -> anyhow::Result<()> {
     set_durability(site, "memory")?;
-    let [leader, _] = leader_and_follower(site, KEYSPACE)?;
-    // The power cut leaves holes in its log, which `doctor` reports. A run damages at most one member.
-    let victim = *site.damaged.get_or_insert(leader);
+    let [victim, _] = leader_and_follower(site, KEYSPACE)?;
     write_all(site, victim, "unsynced")?;
     site.lose_power(victim, Duration::ZERO)?;
     site.revive(victim)?;

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use keyspaces::{DEFAULT, DiskFault, ETCD, GroupId, LISTED_GROUPS_MAX, RunningGroup, SlowCommits};
+use keyspaces::{
+    AfterPowerCut, DEFAULT, DiskFault, ETCD, GroupId, LISTED_GROUPS_MAX, LostWrites, RunningGroup,
+    SlowCommits,
+};
 use node::Outage;
 use serving::health::{Condition, Wait};
 use serving::lifecycle::CutOff;
@@ -49,7 +52,7 @@ impl Watch {
             changed.extend(self.judge(group, elapsed).map(|outage| (outage, &**group)));
             let progress = &self.progress[&group.id];
             let is_awaited = !self.was_ready && progress.is_starting() && !group.node.has_failed();
-            let found = conditions_of(group, progress);
+            let found = conditions_of(group, progress, self.context.keyspaces.after_power_cut(group.id));
             if (is_awaited || !found.is_empty()) && self.is_in_use(group) {
                 if is_awaited || progress.fails_alone() {
                     let state = if is_awaited { "is catching up" } else { "is cut off or stalled" };
@@ -59,6 +62,8 @@ impl Watch {
             }
         }
         conditions.extend(self.context.keyspaces.catalog().keyspaces().iter().filter_map(recent_loss));
+        // The record cannot be read while a checkpoint replaces the state of group 0.
+        conditions.extend(self.context.keyspaces.recent_losses().iter().flatten().map(of_lost_writes));
         conditions.extend(self.missing_keyspaces());
         conditions.extend(self.context.keyspaces.disk_fault().map(of_disk));
         conditions.extend(self.context.keyspaces.slow_commits().map(of_commits));
@@ -259,7 +264,46 @@ fn recent_loss(keyspace: &keyspaces::Keyspace) -> Option<Condition> {
     })
 }
 
-fn conditions_of(group: &RunningGroup, progress: &Progress) -> Vec<Condition> {
+fn of_lost_writes(loss: &LostWrites) -> Condition {
+    let cause = format!("{loss}, because too many replicas lost power before they had synced them");
+    let advice = "it serves again from its longest log; with durability=disk a power cut loses nothing; this warning lasts ten minutes";
+    Condition::warning("keyspace_lost_writes", cause, advice).in_keyspace(&loss.keyspace)
+}
+
+fn of_power_cut(group: &RunningGroup, outlook: &AfterPowerCut) -> Condition {
+    let name = name_of(group);
+    let no_quorum =
+        format!("{name} has no leader, because too many replicas lost power with unsynced writes");
+    let repair = format!("althing keyspace repair {}", group.keyspace);
+    let (cause, advice) = match outlook {
+        AfterPowerCut::CatchingUp => (
+            format!("its replica of {name} cannot vote, because it lost power with unsynced writes"),
+            "wait until it has caught up, and stop no other member meanwhile".to_owned(),
+        ),
+        AfterPowerCut::GoingOn => {
+            (no_quorum, format!("it goes on from its longest log by itself; if it does not: {repair}"))
+        }
+        AfterPowerCut::WaitsFor(members) => {
+            let members = members.join(" and ");
+            (
+                format!("{no_quorum}; it waits for {members}, whose log may be the longest"),
+                format!("start {members}, and it goes on by itself; or, to go on without that log: {repair}"),
+            )
+        }
+        AfterPowerCut::Stuck(reason) => (format!("{no_quorum}; it cannot go on by itself: {reason}"), repair),
+    };
+    Condition::critical("power_cut", cause, advice).in_keyspace(&group.keyspace)
+}
+
+fn conditions_of(
+    group: &RunningGroup,
+    progress: &Progress,
+    power_cut: Option<AfterPowerCut>,
+) -> Vec<Condition> {
+    // It explains the missing leader and the lost vote, and their usual advice would be wrong.
+    if let Some(outlook) = power_cut {
+        return vec![of_power_cut(group, &outlook)];
+    }
     let fault = match progress.outage() {
         Some(Outage::CutOff) => Some((
             "replica_cut_off",
@@ -281,7 +325,7 @@ fn conditions_of(group: &RunningGroup, progress: &Progress) -> Vec<Condition> {
     let lost_vote = (group.keyspace != DEFAULT && group.node.is_recovering()).then_some((
         "replica_without_vote",
         "cannot vote: its files were lost or replaced",
-        "wait for the repair; if it does not finish, use althing members remove, then add",
+        "wait until it is copied from the leader; if the keyspace stays without one, see althing keyspace repair",
     ));
     let condition = |(name, what, advice): (_, &str, &str)| {
         Condition::critical(name, format_args!("its replica of {} {what}", name_of(group)), advice)

@@ -1,5 +1,6 @@
 //! Whether a replica serves clients. Its member decides that by comparing the replicas' progress, and the node acts on the result.
 
+use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use crate::core_thread::Congestion;
 use crate::inputs::ClientInput;
 use crate::merged::Merged;
 use crate::replies::ProposeError;
+use crate::unsynced_log;
 
 /// A refusal takes this long, so that a caller that retries at once does not spin.
 const REFUSAL_DELAY: Duration = Duration::from_millis(50);
@@ -94,6 +96,20 @@ impl Handle {
     /// Whether this replica may not vote, because its disk has lost something or is not the one that it joined with.
     pub fn is_recovering(&self) -> bool {
         self.shared.status().role == Role::Recovering
+    }
+
+    /// Whether the machine went down while this replica skipped syncs, and the replica has not written to its log since its repair.
+    /// Waits for the disk.
+    pub fn may_have_lost_tail(&self) -> bool {
+        self.shared.member_dir.as_deref().is_some_and(unsynced_log::may_have_lost_tail)
+    }
+
+    /// Syncs the entries that were applied without a sync, under [`Durability::Memory`](crate::Durability). Waits for the disk.
+    ///
+    /// # Errors
+    /// The log cannot be synced.
+    pub fn sync_log(&self) -> io::Result<()> {
+        self.shared.member_dir.as_deref().map_or(Ok(()), unsynced_log::sync_written)
     }
 
     /// The members that vote in the configuration in force, and how many of them make a quorum.

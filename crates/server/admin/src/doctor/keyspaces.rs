@@ -94,7 +94,16 @@ fn of_group(facts: &Facts, name: &str, replicas: &[(&Member, &GroupStatus)]) -> 
     if facts.unreached_are_up && replicas.is_empty() {
         return vec![unseen_replicas(name)];
     }
-    if replicas.iter().all(|(_, group)| !group.has_leader) {
+    let is_leaderless = replicas.iter().all(|(_, group)| !group.has_leader);
+    let without_vote = replicas.iter().filter(|(_, group)| group.is_recovering).count();
+    let too_few_vote = |(_, group): &(_, &GroupStatus)| group.voters.len() < group.quorum + without_vote;
+    if is_leaderless && without_vote > 0 && replicas.iter().any(too_few_vote) {
+        // Starting members would give it no quorum.
+        let what = format!("no leader: {without_vote} of its replicas have lost writes, and may not vote");
+        let remedy =
+            format!("see the findings about its members; if that lasts: althing keyspace repair {keyspace}");
+        findings.push(wrong(what, &remedy).critical());
+    } else if is_leaderless {
         findings.push(
             wrong(
                 "no leader".to_owned(),
@@ -280,6 +289,17 @@ mod tests {
         };
         says(&with(&[1, 2, 3], |groups| groups[0].has_leader = false), "events: no leader");
         says(&with(&[3], |groups| groups[0].is_recovering = true), "events: 2 of 3 voters");
+        let lose_vote = |groups: &mut Vec<GroupStatus>| {
+            let voters = ["1", "2", "3"].map(str::to_owned).into();
+            groups[0] = GroupStatus {
+                has_leader: false,
+                is_recovering: true,
+                voters,
+                quorum: 2,
+                ..groups[0].clone()
+            };
+        };
+        says(&with(&[1, 2, 3], lose_vote), "althing keyspace repair events");
         says(&with(&[3], Vec::clear), "events: n3 does not run it");
         says(
             &with(&[1, 2], |groups| (groups[0].index, groups[0].applied) = (20_000, 20_000)),

@@ -119,7 +119,11 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
             match outcome {
                 Outcome::Connected => connected += 1,
                 Outcome::Answered => answered += 1,
-                Outcome::Unanswered(why) => findings.push(unanswered(member, port, why, facts.has_quorum)),
+                Outcome::Unanswered(why) => {
+                    let is_leaderless =
+                        state.told.groups.iter().any(|it| it.keyspace == port.name && !it.has_leader);
+                    findings.push(unanswered(member, port, why, facts.has_quorum && !is_leaderless));
+                }
                 Outcome::Failed(why) if port.name == PEER => {
                     closed_peers.push(format!("{} at {} ({why})", member.name, port.address))
                 }

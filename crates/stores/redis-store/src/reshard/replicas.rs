@@ -10,12 +10,14 @@ use futures_util::future::{join_all, try_join_all};
 use keyspaces::{Catalog, GroupId, Keyspaces};
 use rpc::{CallError, Codec, Declined, Method};
 use service_kit::Host;
+use sim_hooks::planted;
 use types::NodeId;
 
 use super::steps::SHARDS_AT_ONCE;
+use crate::shard::RunError;
 use crate::shard::publish::serving_replica;
 
-/// Answered once the member has applied all that its groups have committed. A replica applies only what is durable on its own disk.
+/// Answered once the member has applied all that its groups have committed, and that is durable on its own disk.
 const CONFIRM: Method<Vec<GroupId>, ()> = Method::new("redis.confirm_logs", Codec::WIRE, Codec::EMPTY);
 
 const CATALOG: GroupId = GroupId(0);
@@ -49,7 +51,13 @@ async fn catch_up(keyspaces: &Keyspaces, group: GroupId) -> Result<(), Declined>
     if group == CATALOG {
         keyspaces.current_catalog().await?;
     } else {
-        serving_replica(keyspaces, group)?.barrier().await?;
+        let shard = serving_replica(keyspaces, group)?;
+        shard.barrier().await?;
+        planted!(ReshardStepsAreNotSynced => return Ok(()));
+        // With `--durability memory`, a power cut could otherwise take the keys' only copy out of the target's logs.
+        let synced = serving::spawn_blocking(move || shard.node().sync_log()).await;
+        let synced = synced.unwrap_or_else(|panic| Err(std::io::Error::other(panic)));
+        synced.map_err(|error| RunError::Unavailable(format!("the log cannot be synced: {error}")))?;
     }
     Ok(())
 }
