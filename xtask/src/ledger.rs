@@ -7,6 +7,9 @@
 //!
 //! A figure between such markers is computed (`--write`), and the gate fails if it is not what the ledger says. The terminal gets
 //! the sums of all commits. The pages get only those of the commits at which `cargo xtask evidence` last ran each campaign.
+//! The closed failures are listed for all commits.
+
+mod closed;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -46,7 +49,7 @@ pub fn ledger(args: &LedgerArgs) -> anyhow::Result<()> {
         _ => {
             let totals = Totals::of(&read()?);
             println!("{}\n\n{}\n", totals.by_kind(), totals.by_protocol());
-            println!("{}{}", totals.by_fault(), totals.open_failures());
+            println!("{}\n{}{}", totals.by_fault(), totals.closed, totals.open_failures());
             Ok(())
         }
     }
@@ -61,11 +64,13 @@ pub fn write() -> anyhow::Result<()> {
     each_file(|path, text| Ok(fs::write(path, totals.filled_in(text)?)?))
 }
 
-/// What the gate wants: documents that say what the ledger says.
+/// What the gate wants: documents that say what the ledger says, and a manual that lists each limit that has closed a failure.
 ///
 /// # Errors
 /// One of them does not.
 pub fn check() -> anyhow::Result<()> {
+    let limits = fs::read_to_string(root().join(closed::LIMITS_PAGE)).context(closed::LIMITS_PAGE)?;
+    closed::check_limits(&read()?, &limits)?;
     let totals = current_totals()?;
     each_file(|path, text| {
         let is_current = totals.filled_in(text)? == text;
@@ -106,8 +111,9 @@ pub fn extent(kind: Kind, campaigns: &[&Campaign]) -> String {
 
 fn current_totals() -> anyhow::Result<Totals> {
     let (results, mut campaigns) = (Results::load()?, read()?);
+    let closed = closed::table(&campaigns);
     campaigns.retain(|campaign| results.is_current(campaign));
-    Ok(Totals::of(&campaigns))
+    Ok(Totals { closed, ..Totals::of(&campaigns) })
 }
 
 fn each_file(mut act: impl FnMut(&PathBuf, &str) -> anyhow::Result<()>) -> anyhow::Result<()> {
@@ -127,6 +133,8 @@ struct Totals {
     /// By class, in simulated worlds and in real ones.
     faults: BTreeMap<String, (u64, u64)>,
     open: Vec<String>,
+    /// The table of closed failures.
+    closed: String,
 }
 
 /// All campaigns of one kind.
@@ -144,7 +152,7 @@ struct Sum {
 
 impl Totals {
     fn of(campaigns: &[Campaign]) -> Totals {
-        let mut totals = Totals::default();
+        let mut totals = Totals { closed: closed::table(campaigns), ..Totals::default() };
         for campaign in campaigns {
             totals.kinds.entry(campaign.kind).or_default().add(campaign);
             if campaign.kind.has_protocol() {
@@ -216,8 +224,9 @@ impl Totals {
         parts::fill_in(text, "ledger", |name| match name {
             "protocols" => Ok(self.by_protocol()),
             "faults" => Ok(self.by_fault()),
+            "closed" => Ok(self.closed.clone()),
             "classes" => docs::classes(text),
-            _ => bail!("there is no part called {name}; there are: protocols, faults, classes"),
+            _ => bail!("there is no part called {name}; there are: protocols, faults, closed, classes"),
         })
     }
 }
@@ -310,7 +319,7 @@ pub fn grouped(number: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use report::campaign::{Begun, Cases, Failed};
+    use report::campaign::{Begun, Cases, Cause, Closure, Failed};
 
     use super::*;
 
@@ -319,7 +328,7 @@ mod tests {
             case: "7".to_owned(),
             promise: "liveness".to_owned(),
             replay: "althing sim --seed 7".to_owned(),
-            closed: closed.map(str::to_owned),
+            closed: closed.map(|commit| Closure { commit: commit.to_owned(), cause: Cause::Product }),
         };
         let sim = Campaign {
             cases: Cases { from: 0, count: 1_000 },

@@ -31,7 +31,7 @@ fn is_followed_up(failed: &Campaign, later: &[Campaign]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use report::campaign::{Begun, Cases, Failed};
+    use report::campaign::{Begun, Cases, Cause, Closure, Failed};
 
     use super::*;
 
@@ -45,7 +45,7 @@ mod tests {
             real_minutes,
             ..empty.clone()
         };
-        let closed = Some("b".to_owned());
+        let closed = Some(Closure { commit: "b".to_owned(), cause: Cause::Product });
         let failure = Failed { case: String::new(), promise: String::new(), replay: String::new(), closed };
         let failed = Campaign { failures: vec![failure], ..line("a", "archive", 500, 1.0) };
         let is_due_after =

@@ -214,7 +214,7 @@ fn gap(criterion: &'static str, checks: &[&str], has_passed: &dyn Fn(&str) -> Op
 
 #[cfg(test)]
 mod tests {
-    use report::campaign::{Begun, Cases, Failed};
+    use report::campaign::{Begun, Cases, Cause, Closure, Failed};
     use serde_json::{Value, json};
 
     use super::*;
@@ -337,7 +337,7 @@ mod tests {
     }
 
     fn failed(kind: Kind, closed: Option<&str>) -> Campaign {
-        let closed = closed.map(str::to_owned);
+        let closed = closed.map(|commit| Closure { commit: commit.to_owned(), cause: Cause::Product });
         let failure = Failed { case: String::new(), promise: String::new(), replay: String::new(), closed };
         let cases = Cases { from: 0, count: 59 };
         Campaign { cases, failures: vec![failure], ..Campaign::ended(kind, &Begun::now()) }

@@ -8,7 +8,7 @@
 //!
 //! Figures about what was tried are computed from these lines, never typed. A line is appended whole, and only when its
 //! campaign ends or is interrupted, so that it says what really ran. Nothing is ever removed: a failure that was dealt
-//! with gets the commit that did it in its `closed`.
+//! with gets a [`Closure`], which has the commit that did it and says what was at fault.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -111,9 +111,34 @@ pub struct Failed {
     pub promise: String,
     /// The command that shows it again.
     pub replay: String,
-    /// The commit that dealt with it, once there is one.
+    /// How it was dealt with, once it was.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub closed: Option<String>,
+    pub closed: Option<Closure>,
+}
+
+/// How a failure was dealt with.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Closure {
+    /// The commit that did it.
+    pub commit: String,
+    /// What was at fault.
+    #[serde(flatten)]
+    pub cause: Cause,
+}
+
+/// What was at fault. Teaching the harness to retry, wait or repair is none of these, since a user would have to do the same.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "cause", rename_all = "lowercase")]
+pub enum Cause {
+    /// The product, which the commit has mended.
+    Product,
+    /// The harness: it has judged wrongly, or done what no user does.
+    Harness,
+    /// The product behaves so, and the manual says that.
+    Limit {
+        /// The text of the limit's link in `docs/reference/maturity.md`.
+        limit: String,
+    },
 }
 
 /// Why the ledger cannot be used.
@@ -271,12 +296,23 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("ledger.jsonl");
         let (first, mut second) = (campaign(), campaign());
-        second.failures[0].closed = Some("0123abc".to_owned());
+        second.failures[0].closed =
+            Some(Closure { commit: "0123abc".to_owned(), cause: Cause::Limit { limit: "waits".to_owned() } });
         first.append(&path).unwrap();
         second.append(&path).unwrap();
         let read = read(&path).unwrap();
         assert_eq!(read.iter().map(|campaign| campaign.open().count()).collect::<Vec<_>>(), [1, 0]);
         assert_eq!(read, [first, second]);
+    }
+
+    #[test]
+    fn a_failure_is_closed_only_with_a_cause() {
+        let is_read = |text| serde_json::from_str::<Closure>(text).is_ok();
+        assert!(is_read(r#"{"commit":"a","cause":"harness"}"#));
+        assert!(is_read(r#"{"commit":"a","cause":"limit","limit":"waits"}"#));
+        for text in [r#""a""#, r#"{"commit":"a"}"#, r#"{"commit":"a","cause":"limit"}"#] {
+            assert!(!is_read(text), "{text}");
+        }
     }
 
     #[test]
