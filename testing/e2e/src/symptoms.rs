@@ -68,6 +68,14 @@ fn every_port(cluster: &Cluster) -> anyhow::Result<()> {
         cluster.althing(0).run(line)?;
     }
     until_ok("the registry serves", || http::call(node.client_port, "GET /v1/catalog/services", ""))?;
+    // A request without a route counts only if there was one.
+    until_ok("a route is added", || cluster.althing(0).run("route add shop --path /shop --service shop"))?;
+    until_ok("the gateway has it", || {
+        let status = http::request(http::connect(node.address("gateway"))?, "GET /shop", "", "")?.status;
+        ensure!(status != 404, "it has no such route");
+        Ok(())
+    })?;
+    cluster.althing(0).run("route remove shop")?;
     let findings = [
         "reads of a given revision in keyspace default failed: etcdserver: mvcc: required revision has been compacted",
         "requests to /althing/v1/locks/acquire in keyspace default failed: invalid",

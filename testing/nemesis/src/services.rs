@@ -18,11 +18,8 @@ use crate::arena::Arena;
 const DETECTION_LIMIT: Duration = Duration::from_secs(25);
 /// How many moments of the archive are restored.
 const MOMENTS: usize = 20;
-/// Rejections that the workloads provoke all the time: one polls a new route until it exists, and one renews some leases too late.
-const PROVOKED: [&str; 2] = [
-    "gateway requests failed: no route matches this host and path",
-    "renewals of leases in keyspace default failed: etcdserver: requested lease not found",
-];
+/// A rejection that the workloads provoke all the time: one renews some leases too late.
+const PROVOKED: &str = "renewals of leases in keyspace default failed: etcdserver: requested lease not found";
 
 pub(crate) struct Services {
     loads: Vec<Running>,
@@ -60,7 +57,7 @@ impl Services {
         self.await_progress(arena, None)?;
         services::await_progress(&mut self.probes, &Vec::from_iter(0..arena.founders), 1)?;
         let damage = arena.damaged.iter().flat_map(|node| doctor::repaired_damage(arena.cluster.name(*node)));
-        doctor::finds_at_most(arena, &Vec::from_iter(damage.chain(PROVOKED.map(str::to_owned))))
+        doctor::finds_at_most(arena, &Vec::from_iter(damage.chain([PROVOKED.to_owned()])))
     }
 
     /// Makes the whole cluster forget writes of every workload that it has acknowledged.

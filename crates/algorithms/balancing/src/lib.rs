@@ -19,7 +19,7 @@ pub use breaker::{Breaker, BreakerConfig, BreakerState, Permit};
 pub use budget::RetryBudget;
 pub use policy::{Policy, UnknownPolicy, hash};
 pub use pool::{
-    BackendId, Census, Duty, Member, Outcome, OutlierConfig, Pool, PoolConfig, Query, Stuck, Ticket,
+    BackendId, Census, Duty, Member, Outcome, OutlierConfig, Pool, PoolConfig, Probe, Query, Stuck, Ticket,
 };
 pub use rate::{Gcra, RateLimiter};
 pub use split::ReadWriteSplit;

@@ -289,15 +289,87 @@ fn every_policy_passes_over_unhealthy_and_excluded_backends() {
 }
 
 #[test]
-fn an_outlier_gets_one_probe_a_second_and_returns_when_it_recovers() {
-    for failure in [Outcome::Failure, Outcome::Unreachable] {
-        let mut pool = ejecting(3);
-        let only_first_fails = |index| if index == 0 { failure } else { Outcome::Success };
-        assert_eq!(drive(&mut pool, START, 60, only_first_fails), 5);
-        assert!((1..100).all(|second| drive(&mut pool, at(second), 60, only_first_fails) == 1));
-        drive(&mut pool, at(100), 12, |_| Outcome::Success);
-        assert_eq!(counts(&mut pool, at(100), 60)[..3], [20; 3]);
+fn an_outlier_gets_one_trial_a_second_and_returns_when_it_recovers() {
+    let mut pool = ejecting(3);
+    let only_first_fails = |index| if index == 0 { Outcome::Failure } else { Outcome::Success };
+    assert_eq!(drive(&mut pool, START, 60, only_first_fails), 5);
+    assert!((1..100).all(|second| drive(&mut pool, at(second), 60, only_first_fails) == 1));
+    drive(&mut pool, at(100), 12, |_| Outcome::Success);
+    assert_eq!(counts(&mut pool, at(100), 60)[..3], [20; 3]);
+}
+
+#[test]
+fn a_backend_that_comes_and_goes_costs_one_request_each_time_under_every_policy() {
+    for policy in Policy::ALL {
+        let outlier = Some(OutlierConfig::default());
+        let mut pool = configured(PoolConfig { policy, outlier, ..PoolConfig::default() }, &[1; 4]);
+        let mut steps = (0..).zip(keys(u64::MAX));
+        for is_on in [false, true, false, true, false] {
+            let mut picks = [0; 4];
+            for (second, hash) in steps.by_ref().take(400) {
+                while let Some((probe, &index)) = pool.begin_probe(at(second)) {
+                    assert_eq!(index, 3, "{policy} probes a healthy backend");
+                    pool.end_probe(at(second), probe, is_on);
+                }
+                let (ticket, &index) = pool.pick(at(second), Query { hash, excluded: &[] }).unwrap();
+                let outcome = if index == 3 && !is_on { Outcome::Unreachable } else { Outcome::Success };
+                pool.report(at(second), ticket, outcome);
+                pool.release(ticket);
+                picks[index] += 1;
+            }
+            assert!(picks[..3].iter().all(|count| *count > 60), "{policy}: {picks:?}");
+            assert!(if is_on { picks[3] > 60 } else { picks[3] == 1 }, "{policy}: {picks:?}");
+            let stuck = Vec::from_iter(pool.stuck(pool.next_probe_at().unwrap_or(START)));
+            assert_eq!(stuck.iter().any(|(_, it)| it.is_unreachable), !is_on, "{policy}");
+        }
     }
+}
+
+#[test]
+fn probes_follow_quickly_until_the_failure_is_confirmed() {
+    let mut pool = ejecting(1);
+    drive(&mut pool, START, 1, |_| Outcome::Unreachable);
+    let times = [(); 6].map(|()| {
+        let now = pool.next_probe_at().unwrap();
+        assert!(pool.begin_probe(Time(now.0 - 1)).is_none());
+        let (probe, _) = pool.begin_probe(now).unwrap();
+        pool.end_probe(now, probe, false);
+        now.since(START).as_millis()
+    });
+    assert_eq!(times, [250, 500, 750, 1_000, 2_000, 3_000]);
+}
+
+#[test]
+fn probes_are_bounded_and_end_with_their_backend() {
+    let mut pool = ejecting(100);
+    drive(&mut pool, START, 100, |_| Outcome::Unreachable);
+    assert!(pool.is_unreachable());
+    let running = Vec::from_iter(std::iter::from_fn(|| pool.begin_probe(at(1)).map(|(probe, _)| probe)));
+    assert_eq!((running.len(), pool.next_probe_at()), (32, None));
+
+    for index in 0..100 {
+        match index % 3 {
+            0 => pool.remove(&member(index, 1).name),
+            1 => pool.upsert(at(1), Member { healthy: false, ..member(index, 1) }, index),
+            _ => pool.upsert(at(1), Member { duty: Duty::Maintenance, ..member(index, 1) }, index),
+        }
+    }
+    for (number, probe) in running.into_iter().enumerate() {
+        pool.end_probe(at(2), probe, number % 2 == 0);
+    }
+    assert_eq!((pool.next_probe_at(), pool.census(at(2)).available), (None, 0));
+}
+
+#[test]
+fn a_backend_that_registers_again_is_probed_at_once_but_never_twice_at_a_time() {
+    let mut pool = ejecting(1);
+    drive(&mut pool, START, 1, |_| Outcome::Unreachable);
+    pool.upsert(START, member(0, 1), 0);
+    let (probe, _) = pool.begin_probe(START).unwrap();
+    pool.upsert(START, member(0, 1), 0);
+    assert!(pool.begin_probe(at(60)).is_none() && pool.is_unreachable());
+    pool.end_probe(at(60), probe, true);
+    assert!(!pool.is_unreachable());
 }
 
 #[test]
@@ -305,7 +377,7 @@ fn ejection_can_count_failed_connections_alone() {
     let outlier = Some(OutlierConfig { counts_errors: false, ..OutlierConfig::default() });
     let mut pool =
         configured(PoolConfig { policy: Policy::RoundRobin, outlier, ..PoolConfig::default() }, &[1; 3]);
-    for (failure, expected) in [(Outcome::Failure, 20), (Outcome::Unreachable, 5)] {
+    for (failure, expected) in [(Outcome::Failure, 20), (Outcome::Unreachable, 1)] {
         assert_eq!(
             drive(&mut pool, START, 60, |index| if index == 0 { failure } else { Outcome::Success }),
             expected

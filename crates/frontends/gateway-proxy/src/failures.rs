@@ -7,6 +7,9 @@ use crate::message::Refusal;
 
 const SEE_BACKENDS: &str = "look at the backends' logs, and at the route's addresses, protocol and timeouts";
 const SEE_ROUTES: &str = "look for a route that was changed or deleted: althing route list";
+const SEE_HOSTS: &str = "if these clients are wanted, add a route for their host and path";
+/// No share is this high. On a quiet site, all requests may be scanners'.
+const ALWAYS_USUAL: u64 = 101;
 
 /// `refusal` is `None` for a backend's own response.
 pub(crate) fn reason(status: u16, refusal: Option<Refusal>) -> Option<Reason> {
@@ -16,7 +19,8 @@ pub(crate) fn reason(status: u16, refusal: Option<Refusal>) -> Option<Reason> {
         (..400, _) | (_, Some(Refusal::NotCached | Refusal::BadRequest(_) | Refusal::NotImplemented(_))) => {
             return None;
         }
-        (_, Some(Refusal::NoRoute)) => Reason::rejection(error, SEE_ROUTES).usual_below(25),
+        (_, Some(Refusal::NoRoute)) => Reason::rejection(error, SEE_HOSTS).usual_below(ALWAYS_USUAL),
+        (_, Some(Refusal::RouteMissing)) => Reason::rejection(error, SEE_ROUTES).usual_below(25),
         (_, Some(Refusal::NotAllowed | Refusal::PathNotAllowed)) => {
             Reason::failure(error, "extend that flag, or change the route")
         }

@@ -5,6 +5,10 @@ sim_hooks::bugs! {
     CallersShareResponses,
     /// A frozen backend looks ever faster, and attracts requests
     SilenceIsSpeed,
+    /// The gateway lets visitors find out whether an unreachable backend is back
+    VisitorsAreProbes,
+    /// Scanners that ask for unknown hosts make `doctor` fail
+    ScannersAreFailures,
     /// The cache gives a page that was fetched with one cookie to a client with another
     CacheIgnoresCookies,
     /// A backend connection that one client has logged in with Negotiate or NTLM carries other clients' requests

@@ -73,3 +73,29 @@ pub(crate) fn encode(version: ProxyVersion, ends: Ends) -> Vec<u8> {
         .expect("two addresses fit a header"),
     }
 }
+
+/// The header of a connection that the gateway opens for itself.
+pub(crate) fn without_client(version: ProxyVersion) -> Vec<u8> {
+    match version {
+        ProxyVersion::V1 => v1::Addresses::Unknown.to_string().into(),
+        ProxyVersion::V2 => v2::Builder::with_addresses(
+            v2::Version::Two | v2::Command::Local,
+            v2::Protocol::Unspecified,
+            v2::Addresses::Unspecified,
+        )
+        .build()
+        .expect("no addresses fit a header"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_header_of_a_probe_is_valid_and_names_no_client() {
+        for version in [ProxyVersion::V1, ProxyVersion::V2] {
+            assert_eq!(read(&mut &without_client(version)[..]).await.unwrap(), None);
+        }
+    }
+}

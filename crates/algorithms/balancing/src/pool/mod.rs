@@ -8,6 +8,7 @@
 //! Invariants:
 //!   UnhealthyGetsNothing  a backend that is removed, in maintenance or of weight 0 is never picked, and an unhealthy one only in a panic
 //!   EjectionIsNoOutage    while a healthy backend exists, `pick` finds one, if need be an ejected one
+//!   RequestsAreNoProbes   a backend that took no connection is picked only as the last resort, until a [`Probe`] has connected
 //!   StateSurvivesChanges  adding or removing a backend keeps the counters and latencies of the others
 
 mod backend;
@@ -16,6 +17,7 @@ mod ewma;
 mod maglev;
 mod outlier;
 mod panic;
+mod probes;
 mod ring;
 mod silence;
 mod tier;
@@ -29,6 +31,8 @@ use self::backend::Backend;
 pub use self::backend::{BackendId, Duty, Member};
 pub use self::outlier::OutlierConfig;
 use self::panic::HealthyShare;
+pub use self::probes::Probe;
+use self::probes::Probes;
 pub use self::silence::Stuck;
 use self::silence::{Baseline, Sent};
 use self::tier::{Choice, Tier};
@@ -77,7 +81,7 @@ pub struct Ticket {
     /// Whether the backend was picked although it was ejected.
     last_resort: bool,
     /// Whether the request tests an ejected backend.
-    is_probe: bool,
+    is_trial: bool,
 }
 
 impl Ticket {
@@ -93,7 +97,7 @@ pub enum Outcome {
     Success,
     /// It answered with an error, broke the connection or timed out.
     Failure,
-    /// No connection could be made.
+    /// No connection could be made. With outlier ejection, the caller must then run the pool's [probes](Pool::begin_probe).
     Unreachable,
     /// It ended for a reason that is not the backend's. This says only that the backend takes at least so long.
     Abandoned,
@@ -125,8 +129,9 @@ pub struct Pool<T> {
     by_token: BTreeMap<u64, usize>,
     generation: u64,
     tiers: [Tier; 2],
-    /// The ejected backends' slots, by the time of their next probe.
+    /// The ejected backends' slots, by the time of their next trial.
     ejected: BTreeSet<(Time, usize)>,
+    probes: Probes,
     interval_end: Time,
     /// In seconds, over all backends; `None` before the first answer.
     typical_latency: Option<f64>,
@@ -155,6 +160,7 @@ impl<T> Pool<T> {
             generation: 0,
             tiers: Default::default(),
             ejected: BTreeSet::new(),
+            probes: Probes::default(),
             interval_end: now + outlier::INTERVAL,
             typical_latency: None,
             answered_at: Time::default(),
@@ -167,7 +173,7 @@ impl<T> Pool<T> {
     }
 
     /// Adds a backend, or updates the one of that name. One that becomes healthy starts with a clean record, and an
-    /// ejected one is probed at once.
+    /// ejected one is probed or tried at once.
     pub fn upsert(&mut self, now: Time, member: Member, target: T) {
         self.healthy_share.add(&member);
         let (slot, was_usable) = match self.slots.get(&member.name) {
@@ -181,7 +187,11 @@ impl<T> Pool<T> {
             self.backends[slot].outlier = Default::default();
             self.start_afresh(now, slot);
         }
-        self.allow_probe(slot);
+        if self.probes.is_unreachable(slot) {
+            self.probes.schedule(slot, now);
+        } else {
+            self.allow_trial(slot);
+        }
         self.review_panic();
     }
 
@@ -200,7 +210,7 @@ impl<T> Pool<T> {
 
     /// Chooses a backend, and counts the request as in flight there.
     pub fn pick(&mut self, now: Time, query: Query<'_>) -> Option<(Ticket, &T)> {
-        self.allow_due_probes(now);
+        self.allow_due_trials(now);
         let chosen = self.choose_warm(now, query);
         let slot = chosen.or_else(|| self.choose_ejected(query.excluded));
         self.has_picked = true;
@@ -209,7 +219,7 @@ impl<T> Pool<T> {
 
     /// Picks the backend that `token` names, if it is available or draining.
     pub fn pick_token(&mut self, now: Time, token: u64) -> Option<(Ticket, &T)> {
-        self.allow_due_probes(now);
+        self.allow_due_trials(now);
         let slot = *self.by_token.get(&token)?;
         if self.backends[slot].position.is_none() && !self.backends[slot].member.is_draining() {
             return None;
@@ -304,14 +314,15 @@ impl<T> Pool<T> {
             let stuck = backend
                 .unanswered
                 .stuck(&baseline)
-                .filter(|it| is_outdone && now.since(self.answered_at) < it.duration);
+                .filter(|it| is_outdone && now.since(self.answered_at) < it.duration)
+                .map(|it| Stuck { is_unreachable: self.probes.is_unreachable(backend.id.slot), ..it });
             target.as_ref().zip(stuck)
         })
     }
 
-    /// Counts the backends. One that waits for a request to probe it is available.
+    /// Counts the backends. One that waits for a trial is available.
     pub fn census(&mut self, now: Time) -> Census {
-        self.allow_due_probes(now);
+        self.allow_due_trials(now);
         let (available, ejected) = (self.available(), self.ejected.len());
         Census { available, ejected, unhealthy: self.slots.len() - available - ejected }
     }
@@ -398,7 +409,7 @@ impl<T> Pool<T> {
 /// Choosing.
 impl<T> Pool<T> {
     fn begin(&mut self, now: Time, slot: usize, last_resort: bool) -> Option<(Ticket, &T)> {
-        let is_probe = !last_resort && self.begin_probe(now, slot);
+        let is_trial = !last_resort && self.begin_trial(now, slot);
         let backend = &mut self.backends[slot];
         backend.in_flight += 1;
         self.tiers[backend.member.tier()].in_flight += 1;
@@ -409,7 +420,7 @@ impl<T> Pool<T> {
             picked_at: now,
             serial: self.tickets_issued,
             last_resort,
-            is_probe,
+            is_trial,
         };
         backend.unanswered.add(ticket.sent());
         Some((ticket, self.targets[slot].as_ref()?))

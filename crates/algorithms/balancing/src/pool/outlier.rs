@@ -13,19 +13,22 @@ const BACKENDS_MIN: usize = 5;
 const DEVIATIONS: f64 = 1.9;
 /// An outlier is also this far below the mean. Otherwise one failure would eject a backend whose peers had none.
 const MARGIN_MIN: f64 = 0.01;
-/// Probes that must succeed in a row to restore a backend that answered with errors. An unreachable one needs one.
-pub(super) const PROBES_AFTER_ERRORS: u32 = 3;
-/// The least time until a backend with a low success rate is probed, because a few probes say little about a rate.
+/// Trials that must succeed in a row to restore a backend that answered with errors.
+pub(super) const TRIALS_AFTER_ERRORS: u32 = 3;
+/// The least time until a backend with a low success rate is tried, because a few trials say little about a rate.
 pub(super) const LOW_RATE_PAUSE: Duration = Duration::from_secs(30);
-/// A probe that has not ended after so many pauses is replaced.
-pub(super) const PROBE_PAUSES_MAX: u32 = 10;
+/// The pause before an unreachable backend's first probes, so that one lost connection does not cost it a long `eject_for`.
+pub(super) const QUICK_PROBE_PAUSE: Duration = Duration::from_millis(250);
+/// A trial that has not ended after so many pauses is replaced.
+pub(super) const TRIAL_PAUSES_MAX: u32 = 10;
 
-/// When a backend is taken out of its pool, and how often it is probed.
+/// When a backend is taken out of its pool, and how often it is probed or tried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutlierConfig {
-    /// Failures in a row that eject it.
+    /// Errors in a row that eject it. One failed connection does so too, but the first probes then follow quickly, until as many
+    /// connections have failed.
     pub failures: u32,
-    /// The pause before each probe, which is one ordinary request.
+    /// The pause before each probe or trial.
     pub eject_for: Duration,
     /// Otherwise only failed connections count.
     pub counts_errors: bool,
@@ -42,8 +45,8 @@ pub(super) struct OutlierState {
     pub(super) failures_in_a_row: u32,
     /// While this is set, the backend is not available.
     pub(super) ejected_until: Option<Time>,
-    /// Probes that must still succeed. While this is above 0, the backend gets one request at a time.
-    pub(super) probes_left: u32,
+    /// Trials that must still succeed. While this is above 0, the backend gets one request at a time.
+    pub(super) trials_left: u32,
     /// Counts of the current interval.
     requests: u32,
     successes: u32,

@@ -28,14 +28,19 @@ pub(super) type Sent = (Time, u64);
 /// A backend that answers nothing well, while another does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stuck {
-    /// The requests that it has failed or left unanswered since its last good answer.
+    /// The requests and probes that it has failed or left unanswered since its last good answer.
     pub requests: usize,
     /// The time since the first of them.
     pub duration: Duration,
+    /// Whether it takes no connection.
+    pub is_unreachable: bool,
 }
 
 impl fmt::Display for Stuck {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_unreachable {
+            return write!(f, "takes no connection, and has not answered for {} s", self.duration.as_secs());
+        }
         write!(
             f,
             "has failed or not answered its last {} requests, over {} s",
@@ -127,10 +132,10 @@ impl Unanswered {
     }
 
     pub(super) fn stuck(&self, baseline: &Baseline) -> Option<Stuck> {
-        let mut stuck = Stuck { requests: 0, duration: Duration::ZERO };
+        let mut stuck = Stuck { requests: 0, duration: Duration::ZERO, is_unreachable: false };
         if self.is_suspect(baseline) {
-            stuck =
-                Stuck { requests: self.awaited.len() - self.excused(), duration: self.silence(baseline.now) };
+            stuck.requests = self.awaited.len() - self.excused();
+            stuck.duration = self.silence(baseline.now);
         }
         if let Some(failures) = self.failures.filter(|it| baseline.now.since(it.last_at) < FAILURES_RECENT) {
             stuck.requests += failures.count;

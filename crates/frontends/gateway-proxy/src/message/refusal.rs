@@ -20,6 +20,8 @@ pub(crate) enum Refusal {
     Loop,
     NotReady,
     NoRoute,
+    /// No route, although there was one recently, or a TCP listener names one. The client cannot tell it from `NoRoute`.
+    RouteMissing,
     RateLimited(Duration),
     Overloaded,
     ShortOfMemory,
@@ -65,7 +67,9 @@ impl Refusal {
             }
             Refusal::Loop => (508, "loop", "the request has passed too many gateways"),
             Refusal::NotReady => (503, "not_ready", "the gateway has not loaded its routes yet"),
-            Refusal::NoRoute => (404, "no_route", "no route matches this host and path"),
+            Refusal::NoRoute | Refusal::RouteMissing => {
+                (404, "no_route", "no route matches this host and path")
+            }
             Refusal::RateLimited(_) => (429, "rate_limited", "the rate limit is exceeded"),
             Refusal::Overloaded => (503, "overloaded", "the route has too many requests in flight"),
             Refusal::ShortOfMemory => (503, "overloaded", "the gateway has no memory for another long body"),

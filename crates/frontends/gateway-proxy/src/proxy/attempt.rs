@@ -137,9 +137,16 @@ impl<'a> Attempt<'a> {
         let outcome = match result.as_deref() {
             Ok(Reply { response, .. }) if is_server_failure(response) => Outcome::Failure,
             Ok(_) => Outcome::Success,
+            // Any client can send a gRPC call to a backend of HTTP/1.1, and that must not take the backend out at once.
+            Err(Failure::Connect(error, _))
+                if is_http2 && route.protocol != Protocol::Http2 && error.is_of_handshake() =>
+            {
+                Outcome::Failure
+            }
             Err(Failure::Connect(error, _)) => error.outcome(),
             Err(Failure::Unprocessed(..) | Failure::Stale(_) | Failure::Client(_)) => Outcome::Abandoned,
-            Err(Failure::Broken(_) | Failure::Unsupported | Failure::TimedOut) => Outcome::Failure,
+            Err(Failure::Broken(_) | Failure::Unsupported) => Outcome::Failure,
+            Err(Failure::TimedOut) => lease.outcome_of_giving_up(Outcome::Failure),
         };
         match result.as_deref() {
             Ok(Reply { response, .. }) => lease.report(outcome, &response.status()),
@@ -202,8 +209,9 @@ async fn send(
             false => match backend.reuse(lease.granted_at, demand) {
                 Ok(connection) => Ok(connection),
                 Err(peer) => {
-                    Box::pin(backend.connect(&client.shared.dialer, peer, demand, route.timeouts.connect))
-                        .await
+                    let opening =
+                        backend.connect(&client.shared.dialer, peer, demand, route.timeouts.connect);
+                    Box::pin(lease.connecting(opening)).await
                 }
             },
         };
@@ -243,10 +251,9 @@ async fn private_connection(
     let own = &client.begin_login().backends;
     let mut connection = loop {
         let Some(mut idle) = own.take(lease, client_ip, demand.is_http2) else {
-            break lease
-                .backend
-                .connect_privately(&client.shared.dialer, demand, route.timeouts.connect)
-                .await?;
+            let opening =
+                lease.backend.connect_privately(&client.shared.dialer, demand, route.timeouts.connect);
+            break lease.connecting(opening).await?;
         };
         if idle.becomes_ready().await {
             break idle;

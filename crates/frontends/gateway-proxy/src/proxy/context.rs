@@ -33,7 +33,7 @@ use crate::upstream::{Backend, Dialer};
 pub(crate) struct Shared {
     pub(crate) table: SharedTable,
     pub(crate) link: Link,
-    pub(crate) dialer: Dialer,
+    pub(crate) dialer: Arc<Dialer>,
     /// For forward authentication.
     pub(crate) outbound: Outbound,
     pub(crate) certificates: Arc<Certificates>,

@@ -105,7 +105,11 @@ async fn call_split(
     let writer = request_key(&settings.by, Some(&request.head), request.client_ip);
     let is_write = !request.head.method.is_safe() || request.upgrade.is_some();
     let mut at_replicas = Err(Refusal::NoBackend);
-    if !lock(&replicas.writers).needs_primary(now(), writer, is_write) {
+    let needs_primary = lock(&replicas.writers).needs_primary(now(), writer, is_write);
+    // A read does not wait for unreachable replicas, unless the primary is unreachable too.
+    let skips_replicas =
+        replicas.upstream.is_unreachable() && !route.pools.iter().all(|pool| pool.is_unreachable());
+    if !needs_primary && !skips_replicas {
         at_replicas = Call::new(client, route, &replicas.upstream, request, trail).run().await;
         if trail.was_sent {
             return at_replicas;

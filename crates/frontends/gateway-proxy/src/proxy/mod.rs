@@ -32,6 +32,7 @@ use gateway_routes::{Protocol, Route, Upgrades};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use hyper::body::{Body, Incoming};
 use hyper::service::Service;
+use sim_hooks::planted;
 use types::sync::lock;
 
 pub(crate) use self::activity::{Activity, TICK, Verdict, idle_ticks};
@@ -45,6 +46,7 @@ use self::site::{HangUp, RequestEdits};
 pub(crate) use self::tcp::serve_tcp;
 use crate::message::{self, Refusal, RequestBody, Target, WEBSOCKET};
 use crate::routing::{ActiveRoute, DOT_SEGMENT, HostRoutes};
+use crate::util::now;
 
 /// Answers the requests of one connection.
 pub(crate) struct Handler(pub(crate) Arc<Client>);
@@ -88,7 +90,10 @@ fn handle(client: Arc<Client>, request: Request<Incoming>) -> Answer {
         let Exchange { client, span, progress, .. } = &mut *exchange;
         let result = span.scope(pin!(process(client, &mut request, progress))).await;
         exchange.client_ip = request.client_ip;
-        let mut response = result.unwrap_or_else(|refusal| {
+        let mut response = result.unwrap_or_else(|mut refusal| {
+            if refusal == Refusal::NoRoute && had_route(&exchange.client, &request) {
+                refusal = Refusal::RouteMissing;
+            }
             exchange.refusal = Some(refusal);
             refusal.response(is_grpc).map(Content::from)
         });
@@ -211,4 +216,12 @@ fn find(client: &Client, target: &Target, sent: &str) -> Result<Found, Refusal> 
         Some(route) if route.settings.site.is_none() => Found::Plain(route),
         route => Found::Site { routes: routes.clone(), route, path: path.into_owned() },
     })
+}
+
+/// Whether a route for the request's host and path has recently been changed or removed.
+fn had_route(client: &Client, request: &Outgoing) -> bool {
+    planted!(ScannersAreFailures => return true);
+    let Some(table) = client.shared.table.load_full() else { return false };
+    let path = request.head.uri.path();
+    table.former.paths_of(now(), request.target.host()).any(|former| path.starts_with(former))
 }

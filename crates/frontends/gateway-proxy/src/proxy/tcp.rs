@@ -25,8 +25,8 @@ pub(crate) async fn serve_tcp(shared: &Shared, name: &str, stream: Stream, ends:
             route.stats.requests.record(&served(ends, began, Some(*refusal)));
         }),
         None => {
-            shared.stats.unrouted.record(&served(ends, began, Some(Refusal::NoRoute)));
-            Err(Refusal::NoRoute)
+            shared.stats.unrouted.record(&served(ends, began, Some(Refusal::RouteMissing)));
+            Err(Refusal::RouteMissing)
         }
     };
     if let Some(log) = &shared.access_log {

@@ -12,7 +12,7 @@ use super::rate::Limiter;
 use super::slots::{Holders, RouteSlot};
 use crate::message::{Refusal, request_key};
 use crate::stats::RouteStats;
-use crate::upstream::{Role, Upstream};
+use crate::upstream::{Prober, Role, Upstream};
 
 pub(crate) struct ActiveRoute {
     pub(crate) settings: Route,
@@ -36,6 +36,7 @@ impl ActiveRoute {
     pub(super) fn new(
         settings: Route,
         old: Option<&ActiveRoute>,
+        prober: &Arc<Prober>,
         mut fill: impl FnMut(&Upstream),
     ) -> ActiveRoute {
         let stats = old.map_or_else(|| Arc::new(RouteStats::new(&settings.name)), |old| old.stats.clone());
@@ -46,8 +47,14 @@ impl ActiveRoute {
             })
             .cloned()
             .unwrap_or_else(|| {
-                let new =
-                    Upstream::new(&settings.name, service, settings.backends.clone(), role, stats.clone());
+                let new = Upstream::new(
+                    &settings.name,
+                    service,
+                    settings.backends.clone(),
+                    role,
+                    stats.clone(),
+                    prober.clone(),
+                );
                 fill(&new);
                 Arc::new(new)
             })
@@ -103,9 +110,11 @@ impl ActiveRoute {
         self.pools.iter().position(|pool| pool.healthy_backend(token).is_some())
     }
 
-    /// The chosen pool, and then those that stand in for it.
-    pub(crate) fn pools_from(&self, chosen: usize) -> impl Iterator<Item = &Arc<Upstream>> {
-        self.pools[chosen..].iter().chain(&self.pools[..chosen])
+    /// The chosen pool, and then those that stand in for it. Unreachable pools go last, so that nobody waits for them.
+    pub(crate) fn pools_from(&self, chosen: usize) -> Vec<&Arc<Upstream>> {
+        let mut pools = Vec::from_iter(self.pools[chosen..].iter().chain(&self.pools[..chosen]));
+        pools.sort_by_cached_key(|pool| pool.is_unreachable());
+        pools
     }
 
     pub(crate) fn check_address(&self, client: IpAddr) -> Result<(), Refusal> {

@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use gateway_control::wire::FeedRequest;
-use gateway_control::{Certificates, Link, Snapshot, SnapshotFile};
+use gateway_control::{Link, Snapshot, SnapshotFile};
 use serving::supervise;
 use sim_hooks::{knob, reached};
 use tokio::sync::watch;
 
-use super::table::{Placement, SharedTable};
 use super::view::View;
 use crate::stats::Stats;
 
@@ -33,16 +32,7 @@ pub(crate) struct Follower {
 
 impl Follower {
     /// Puts the routes of the snapshot `file` in force, if there is one.
-    pub(crate) fn new(
-        file: SnapshotFile,
-        zone: Option<String>,
-        placement: Placement,
-        table: SharedTable,
-        certificates: Arc<Certificates>,
-        workers: usize,
-        stats: Arc<Stats>,
-    ) -> Follower {
-        let mut view = View::new(zone, placement, table, certificates, workers);
+    pub(crate) fn new(file: SnapshotFile, mut view: View, stats: Arc<Stats>) -> Follower {
         match file.load() {
             Ok(Some(feed)) => {
                 tracing::info!(revision = feed.revision, "the gateway starts from its snapshot");

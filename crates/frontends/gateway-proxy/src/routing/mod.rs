@@ -2,6 +2,7 @@
 
 mod active;
 mod follower;
+mod former;
 mod host;
 mod rate;
 mod slots;
@@ -13,3 +14,4 @@ pub(crate) use follower::Follower;
 pub(crate) use host::{AMBIGUOUS, DOT_SEGMENT, HostRoutes};
 pub(crate) use slots::RouteSlot;
 pub(crate) use table::{Placement, SharedTable};
+pub(crate) use view::View;

@@ -7,6 +7,7 @@ use arc_swap::ArcSwapOption;
 use gateway_routes::{NO_HOST, Protocol, host_prefix};
 
 use super::active::ActiveRoute;
+use super::former::FormerRoutes;
 use super::host::HostRoutes;
 
 /// The table in force; `None` until routes have been loaded.
@@ -26,6 +27,7 @@ pub(crate) struct Placement {
 pub(crate) struct Table {
     pub(crate) by_name: BTreeMap<String, Arc<ActiveRoute>>,
     by_listener: Vec<Arc<Hosts>>,
+    pub(crate) former: FormerRoutes,
     /// Of all routes of the cluster, also those for other gateways.
     pub(crate) digest: u64,
 }
@@ -52,6 +54,7 @@ enum Kind {
 impl Table {
     pub(super) fn new(
         by_name: BTreeMap<String, Arc<ActiveRoute>>,
+        former: FormerRoutes,
         digest: u64,
         placement: &Placement,
     ) -> Table {
@@ -71,7 +74,7 @@ impl Table {
                 .or_insert_with(|| Arc::new(Hosts::new(served, placement.wildcard_fallback)));
             by_listener.push(hosts.clone());
         }
-        Table { by_name, by_listener, digest }
+        Table { by_name, by_listener, former, digest }
     }
 
     /// The hosts that get their certificates by ACME.

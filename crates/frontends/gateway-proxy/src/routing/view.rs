@@ -12,10 +12,12 @@ use gateway_routes::Route;
 use registry_catalog::{Catalog, Service};
 
 use super::active::ActiveRoute;
+use super::former::FormerRoutes;
 use super::table::{Placement, SharedTable, Table};
-use crate::upstream::{BackendCache, Upstream};
+use crate::upstream::{BackendCache, ProbeSettings, Prober, Upstream};
+use crate::util::now;
 
-pub(super) struct View {
+pub(crate) struct View {
     zone: Option<String>,
     placement: Placement,
     shared: SharedTable,
@@ -25,16 +27,19 @@ pub(super) struct View {
     specs: Arc<BTreeMap<String, String>>,
     routes: BTreeMap<String, Arc<ActiveRoute>>,
     by_service: HashMap<String, Vec<Arc<Upstream>>>,
+    former: FormerRoutes,
     pub(super) backends: BackendCache,
+    prober: Arc<Prober>,
 }
 
 impl View {
-    pub(super) fn new(
+    pub(crate) fn new(
         zone: Option<String>,
         placement: Placement,
         shared: SharedTable,
         certificates: Arc<Certificates>,
         workers: usize,
+        prober: Arc<Prober>,
     ) -> View {
         View {
             zone,
@@ -45,7 +50,9 @@ impl View {
             specs: Arc::default(),
             routes: BTreeMap::new(),
             by_service: HashMap::new(),
+            former: FormerRoutes::default(),
             backends: BackendCache::new(workers),
+            prober,
         }
     }
 
@@ -86,14 +93,19 @@ impl View {
                 Some(json) if self.specs.get(&name) == Some(&json) => {}
                 Some(json) => self.put_route(name, json),
                 None => {
-                    self.routes.remove(&name);
+                    self.replace_route(&name, None);
                     Arc::make_mut(&mut self.specs).remove(&name);
                 }
             }
         }
         let digest =
             self.specs.values().fold(0, |sum: u64, json| sum.wrapping_add(balancing::hash(json.as_bytes())));
-        self.shared.store(Some(Arc::new(Table::new(self.routes.clone(), digest, &self.placement))));
+        self.shared.store(Some(Arc::new(Table::new(
+            self.routes.clone(),
+            self.former.clone(),
+            digest,
+            &self.placement,
+        ))));
         let old_pools = std::mem::take(&mut self.by_service);
         for upstream in self.routes.values().flat_map(|route| route.upstreams()) {
             self.by_service.entry(upstream.service.clone()).or_default().push(upstream.clone());
@@ -111,16 +123,33 @@ impl View {
         Arc::make_mut(&mut self.specs).insert(name.clone(), json);
         let bound = &settings.matching.gateways;
         if !(bound.is_empty() || self.placement.gateway.as_ref().is_some_and(|own| bound.contains(own))) {
-            self.routes.remove(&name);
+            self.replace_route(&name, None);
             return;
         }
-        let route = ActiveRoute::new(settings, self.routes.get(&name).map(Arc::as_ref), |upstream| {
-            upstream.add_fixed(&mut self.backends);
-            if let Some(service) = self.catalog.service(&upstream.service) {
-                upstream.update(&Service::default(), service, self.zone.as_deref(), &mut self.backends);
+        let route =
+            ActiveRoute::new(settings, self.routes.get(&name).map(Arc::as_ref), &self.prober, |upstream| {
+                upstream.add_fixed(&mut self.backends);
+                if let Some(service) = self.catalog.service(&upstream.service) {
+                    upstream.update(&Service::default(), service, self.zone.as_deref(), &mut self.backends);
+                }
+            });
+        self.replace_route(&name, Some(Arc::new(route)));
+    }
+
+    fn replace_route(&mut self, name: &str, new: Option<Arc<ActiveRoute>>) {
+        let new_pools = || new.iter().flat_map(|new| new.upstreams());
+        if let Some(old) = self.routes.remove(name) {
+            self.former.note_change(now(), &old.settings, new.as_ref().map(|new| &new.settings));
+            for pool in old.upstreams().filter(|old| !new_pools().any(|new| Arc::ptr_eq(old, new))) {
+                pool.set_probe_settings(None);
             }
-        });
-        self.routes.insert(name, Arc::new(route));
+        }
+        if let Some(new) = new {
+            for pool in new.upstreams() {
+                pool.set_probe_settings(Some(ProbeSettings::of(&new.settings)));
+            }
+            self.routes.insert(name.to_owned(), new);
+        }
     }
 
     /// Brings the pools that were filled from `before` up to date. Those made since are current already.

@@ -15,14 +15,14 @@ use tls::rustls::crypto::aws_lc_rs;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::LazyConfigAcceptor;
 
 use super::connection::serve_http;
 use crate::message::Peer;
 use crate::proxy::{Client, Shared, serve_tcp};
 use crate::proxy_protocol::{self, Ends};
 use crate::socket::Socket;
-use crate::util::Stream;
+use crate::util::{Stream, now};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// After a failed accept, such as for want of file descriptors.
@@ -211,7 +211,7 @@ impl Port {
         }
         // Rare and large futures are boxed, so that they take no room in every connection's task.
         if let Some(tls) = &self.tls {
-            stream = Box::pin(self.handshake(tls, stream)).await?;
+            stream = Box::pin(self.handshake(tls, listener, stream)).await?;
         }
         if let Some((route, ends)) = self.tcp_route.as_ref().zip(ends) {
             Box::pin(serve_tcp(&self.shared, route, stream, ends, lane)).await;
@@ -232,7 +232,7 @@ impl Port {
         serve_http(client, stream, draining).await
     }
 
-    async fn handshake(&self, tls: &Handshake, stream: Stream) -> io::Result<Stream> {
+    async fn handshake(&self, tls: &Handshake, listener: usize, stream: Stream) -> io::Result<Stream> {
         let mut config = match tls {
             Handshake::SitesOnly(config) => ServerConfig::clone(config),
             Handshake::WithFallback(tls) => {
@@ -244,8 +244,16 @@ impl Port {
         };
         config.alpn_protocols =
             if self.tcp_route.is_some() { Vec::new() } else { vec![b"h2".to_vec(), b"http/1.1".to_vec()] };
-        let accepting = TlsAcceptor::from(Arc::new(config)).accept(stream);
+        let mut is_scanner = false;
+        let accepting = async {
+            let hello = LazyConfigAcceptor::new(Default::default(), stream).await?;
+            is_scanner = self.asks_for_no_site(tls, listener, hello.client_hello().server_name());
+            hello.into_stream(Arc::new(config)).await
+        };
         let accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, accepting).await?;
+        if is_scanner {
+            return Ok(Box::new(accepted?));
+        }
         let handshakes = &self.shared.stats.handshakes;
         handshakes.all.add(1);
         if let Some(cause) = accepted.as_ref().err().and_then(serving::refusals::handshake_failure) {
@@ -253,5 +261,19 @@ impl Port {
             handshakes.failures.add(serving::failures::Reason::rejection(cause, advice).usual_below(50));
         }
         Ok(Box::new(accepted?))
+    }
+
+    /// Whether a client names a host that has no route and has lost none. Its handshake then says nothing about the certificates.
+    fn asks_for_no_site(&self, tls: &Handshake, listener: usize, name: Option<&str>) -> bool {
+        if self.tcp_route.is_some() {
+            return false;
+        }
+        if name.is_none() && matches!(tls, Handshake::SitesOnly(_)) {
+            return true;
+        }
+        let (host, table) = (name.unwrap_or_default(), self.shared.table.load());
+        table.as_ref().is_some_and(|table| {
+            table.of_host(listener, host).is_none() && table.former.paths_of(now(), host).next().is_none()
+        })
     }
 }

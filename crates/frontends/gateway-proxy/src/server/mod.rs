@@ -30,11 +30,11 @@ use crate::files::{AllowedPaths, FileStore};
 use crate::memory::Pool;
 use crate::proxy::{Shared, idle_ticks};
 use crate::read_limit::READ_BUFFERS_BYTES_MAX;
-use crate::routing::{Follower, Placement, SharedTable};
+use crate::routing::{Follower, Placement, SharedTable, View};
 use crate::socket::send_batches;
 use crate::spool::SpoolSpace;
 use crate::stats::Stats;
-use crate::upstream::Dialer;
+use crate::upstream::{Dialer, Prober};
 use gateway_control::Link;
 use gateway_control::SnapshotFile;
 use gateway_control::{Acme, Certificates, Directory, Issuer};
@@ -194,7 +194,7 @@ impl Gateway {
             proxy_protocol: config.proxy_protocol,
             table: table.clone(),
             link: link.clone(),
-            dialer: Dialer::new(config.outbound, allowed, config.backend_tls)?,
+            dialer: Arc::new(Dialer::new(config.outbound, allowed, config.backend_tls)?),
             cache: Arc::new(Cache::new()),
             stats: stats.clone(),
             access_log: config
@@ -207,15 +207,9 @@ impl Gateway {
         });
         let (draining, running) = (watch::Sender::new(false), watch::Sender::new(()));
         follow_certificates(config.sites, &shared, &running)?;
-        let follower = Follower::new(
-            config.snapshot_file,
-            config.zone,
-            placement,
-            table,
-            certificates,
-            config.threads.get(),
-            stats,
-        );
+        let prober = Arc::new(Prober::new(shared.dialer.clone()));
+        let view = View::new(config.zone, placement, table, certificates, config.threads.get(), prober);
+        let follower = Follower::new(config.snapshot_file, view, stats);
         let (ended, follower_ended) = mpsc::channel(1);
         let stop = dropped(&running);
         spawn_thread("gateway-store".to_owned(), async move {

@@ -91,6 +91,11 @@ impl ConnectError {
         self.refusal() == Refusal::NotAllowed
     }
 
+    /// Whether the backend took the connection, and then failed TLS or HTTP.
+    pub(crate) fn is_of_handshake(&self) -> bool {
+        matches!(self, ConnectError::Tls(_) | ConnectError::NoHttp2 | ConnectError::Http(_))
+    }
+
     /// What it says about the backend: nothing, if the gateway itself is short of descriptors or ports.
     pub(crate) fn outcome(&self) -> Outcome {
         match self {

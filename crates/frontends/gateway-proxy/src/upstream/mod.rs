@@ -11,6 +11,7 @@ mod lenient;
 mod loan;
 mod pool;
 mod private;
+mod prober;
 
 pub(crate) use backend::{Backend, BackendCache};
 pub(crate) use body::{BackendBody, Recorder};
@@ -18,3 +19,4 @@ pub(crate) use connection::{Connection, Demand};
 pub(crate) use dialer::{ConnectError, Dialer};
 pub(crate) use pool::{Lease, Role, Upstream};
 pub(crate) use private::PrivateConnections;
+pub(crate) use prober::{ProbeSettings, Prober};

@@ -1,6 +1,7 @@
 //! The pool, breaker and retry budget of one route, shared by all worker threads behind one lock.
 
 use std::fmt::Display;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use balancing::{
@@ -9,14 +10,17 @@ use balancing::{
 use gateway_routes::{Backends, Place};
 use registry_catalog::{Endpoint, EndpointChange, Service};
 use sim_hooks::{planted, reached};
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
 use types::sync::lock;
 use types::{Rng, Time};
 
 use super::backend::{Backend, BackendCache};
 use super::dialer::{Address, Trust};
+use super::prober::{ProbeSettings, Prober};
 use crate::message::Refusal;
 use crate::stats::RouteStats;
-use crate::util::now;
+use crate::util::{instant, now};
 
 /// Which of a service's instances a pool holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,12 +39,18 @@ pub(crate) struct Upstream {
     pub(crate) role: Role,
     stats: Arc<RouteStats>,
     state: Mutex<State>,
+    prober: Arc<Prober>,
+    /// Tells the task that probes to look at the state again.
+    probes_changed: Notify,
 }
 
 struct State {
     pool: Pool<Arc<Backend>>,
     breaker: Option<Breaker>,
     budget: RetryBudget,
+    /// `None` unless a route in force has this pool. A tunnel can hold it for much longer.
+    probe_settings: Option<ProbeSettings>,
+    has_probe_task: bool,
 }
 
 /// One attempt's use of a backend. It counts as in flight until this is dropped.
@@ -51,6 +61,8 @@ pub(crate) struct Lease {
     pub(crate) granted_at: Time,
     pub(crate) reported_at: Option<Time>,
     permit: Option<Permit>,
+    /// Whether the attempt waits for a new connection, or did when it was given up.
+    is_connecting: AtomicBool,
 }
 
 impl Role {
@@ -70,11 +82,14 @@ impl Upstream {
         settings: Backends,
         role: Role,
         stats: Arc<RouteStats>,
+        prober: Arc<Prober>,
     ) -> Upstream {
         let state = State {
             pool: Pool::new(settings.pool, now(), Rng::new(rand::random())),
             breaker: settings.breaker.map(|config| Breaker::new(config, Rng::new(rand::random()))),
             budget: RetryBudget::new(now()),
+            probe_settings: None,
+            has_probe_task: false,
         };
         Upstream {
             route: route.to_owned(),
@@ -83,6 +98,8 @@ impl Upstream {
             role,
             stats,
             state: Mutex::new(state),
+            prober,
+            probes_changed: Notify::new(),
         }
     }
 
@@ -118,6 +135,18 @@ impl Upstream {
             }
             pool.upsert(now, member, backend);
         }
+        self.probes_changed.notify_one();
+    }
+
+    /// `None` ends the probes.
+    pub(crate) fn set_probe_settings(&self, settings: Option<ProbeSettings>) {
+        lock(&self.state).probe_settings = settings;
+        self.probes_changed.notify_one();
+    }
+
+    /// Whether every request would go to a backend that takes no connection.
+    pub(crate) fn is_unreachable(&self) -> bool {
+        lock(&self.state).pool.is_unreachable()
     }
 
     /// Adds the route's fixed backends.
@@ -143,7 +172,7 @@ impl Upstream {
         affinity: Option<u64>,
     ) -> Result<Lease, Refusal> {
         let mut state = lock(&self.state);
-        let State { pool, breaker, budget } = &mut *state;
+        let State { pool, breaker, budget, .. } = &mut *state;
         // The pool comes first, so that a half-open breaker spends no probe on a request without a backend.
         let owned = |(ticket, backend): (Ticket, &Arc<Backend>)| (ticket, backend.clone());
         let kept = affinity.and_then(|token| pool.pick_token(now, token).map(owned));
@@ -205,7 +234,56 @@ impl Upstream {
         permit: Option<Permit>,
     ) -> Lease {
         self.stats.attempts.add(1);
-        Lease { upstream: self.clone(), backend, ticket, granted_at, permit, reported_at: None }
+        Lease {
+            upstream: self.clone(),
+            backend,
+            ticket,
+            granted_at,
+            permit,
+            reported_at: None,
+            is_connecting: AtomicBool::new(false),
+        }
+    }
+
+    /// Makes sure that a task runs the pool's probes. It is one of this worker's, because sockets need a worker.
+    fn start_probing(self: &Arc<Self>) {
+        // A lease may be dropped together with its worker's runtime.
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        let has_task = std::mem::replace(&mut lock(&self.state).has_probe_task, true);
+        if has_task {
+            self.probes_changed.notify_one();
+        } else {
+            runtime.spawn(serving::report_panic("gateway probes", Box::pin(self.clone().probe())));
+        }
+    }
+
+    /// Runs until no backend is unreachable, or the pool has left its route.
+    async fn probe(self: Arc<Self>) {
+        let mut running = JoinSet::new();
+        loop {
+            let next_at = {
+                let mut state = lock(&self.state);
+                let Some(settings) = state.probe_settings else { return };
+                while let Some((probe, backend)) = state.pool.begin_probe(now()) {
+                    let (prober, backend) = (self.prober.clone(), backend.clone());
+                    running.spawn(async move { (probe, prober.connects(&backend, settings).await) });
+                }
+                let next_at = state.pool.next_probe_at();
+                if next_at.is_none() && running.is_empty() {
+                    state.has_probe_task = false;
+                    return;
+                }
+                next_at
+            };
+            let due = tokio::time::sleep_until(instant(next_at.unwrap_or_else(now)));
+            tokio::select! {
+                () = due, if next_at.is_some() => {}
+                () = self.probes_changed.notified() => {}
+                Some(Ok((probe, has_connected))) = running.join_next() => {
+                    lock(&self.state).pool.end_probe(now(), probe, has_connected);
+                }
+            }
+        }
     }
 
     fn includes(&self, endpoint: &Endpoint) -> bool {
@@ -249,6 +327,24 @@ impl Lease {
         self.backend.address.tls.is_some()
     }
 
+    /// Waits for a new connection. If the attempt is given up meanwhile, the lease remembers what it waited for.
+    pub(crate) async fn connecting<T>(&self, connection: impl Future<Output = T>) -> T {
+        self.is_connecting.store(true, Relaxed);
+        let result = connection.await;
+        self.is_connecting.store(false, Relaxed);
+        result
+    }
+
+    /// What an attempt that was given up says about its backend. A client or a route may well be less patient than `connect_timeout`,
+    /// and a switched-off backend must still be found unreachable.
+    pub(crate) fn outcome_of_giving_up(&self, otherwise: Outcome) -> Outcome {
+        if self.is_connecting.load(Relaxed) && self.is_silent() { Outcome::Unreachable } else { otherwise }
+    }
+
+    fn is_silent(&self) -> bool {
+        lock(&self.upstream.state).pool.is_silent(now(), self.ticket)
+    }
+
     /// Tells the pool how this attempt went. `cause` is logged if it leads to an ejection.
     pub(crate) fn report(&mut self, outcome: Outcome, cause: &dyn Display) {
         let now = *self.reported_at.insert(now());
@@ -260,6 +356,9 @@ impl Lease {
             self.tell_breaker(state, now, true)
         } else {
             drop(state)
+        }
+        if outcome == Outcome::Unreachable {
+            self.upstream.start_probing();
         }
         if ejected > 0 {
             stats.ejections.add(ejected as u64);
@@ -309,10 +408,10 @@ impl Drop for Lease {
     fn drop(&mut self) {
         if self.reported_at.is_none() {
             // Clients that give up first would otherwise keep a dead connection or a frozen backend in use for ever.
-            if lock(&self.upstream.state).pool.is_silent(now(), self.ticket) {
+            if self.is_silent() {
                 self.backend.retire_http2();
             }
-            self.report(Outcome::Cancelled, &"it answers no request");
+            self.report(self.outcome_of_giving_up(Outcome::Cancelled), &"it answers no request");
         }
         lock(&self.upstream.state).pool.release(self.ticket);
     }

@@ -57,6 +57,22 @@ async fn a_stored_challenge_is_answered_and_a_stored_certificate_is_in_the_snaps
     assert_eq!(shown(address, "web.test").await, Some(certificate));
 }
 
+#[sim_test::test]
+async fn a_missing_certificate_is_a_failure_only_for_a_host_with_a_route() {
+    let dir = tempfile::tempdir().unwrap();
+    let fixture = Fixture::start_with(|config| {
+        config.listeners[0].is_secure = true;
+        config.sites.cert_dir = Some(dir.path().into());
+    })
+    .await;
+    fixture.route(json!({ "host": "web.test" })).await;
+    for (name, failures) in [("unknown.test", 0), ("127.0.0.1", 0), ("web.test", 1)] {
+        assert_eq!(shown(fixture.address, name).await, None);
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        assert_eq!(fixture.alarming_failures(), failures, "{name}");
+    }
+}
+
 fn make(directory: &Path, name: &str) -> CertificateDer<'static> {
     let made = tls::make_self_signed(directory, &[name.to_owned()], Duration::from_secs(3600)).unwrap();
     CertificateDer::from_pem_file(made.cert_file.unwrap()).unwrap()

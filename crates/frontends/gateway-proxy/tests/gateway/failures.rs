@@ -27,7 +27,7 @@ async fn a_dead_backend_fails_no_request_and_is_ejected() {
         assert_eq!(fixture.send("POST", "/", &[], &body).await.status(), 200);
         assert_eq!(alive.last().body().len(), body.len());
     }
-    assert_eq!((fixture.metric("retries_total"), fixture.metric("ejections_total")), (5, 1));
+    assert_eq!((fixture.metric("retries_total"), fixture.metric("ejections_total")), (1, 1));
 }
 
 #[sim_test::test]

@@ -128,6 +128,14 @@ impl Fixture {
         metric(&self.gateway, prefix)
     }
 
+    /// The failures that make `doctor` fail if they are common.
+    pub fn alarming_failures(&self) -> u64 {
+        let mut report = serving::health::Report::default();
+        self.gateway.monitor().report_health(&mut report);
+        report.failures.retain(|(_, reason), _| reason.usual_percent.is_none_or(|percent| percent <= 100));
+        report.failures.values().map(|tally| tally.failed).sum()
+    }
+
     pub async fn get(&self, path: &str) -> Response<String> {
         self.send("GET", path, &[], "").await
     }

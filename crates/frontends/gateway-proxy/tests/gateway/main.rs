@@ -17,6 +17,7 @@ mod limits;
 mod logins;
 mod parking;
 mod placement;
+mod probes;
 mod protocols;
 mod recovery;
 mod routing;

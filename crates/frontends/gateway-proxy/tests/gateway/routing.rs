@@ -217,3 +217,21 @@ async fn the_access_log_names_the_user_the_agent_and_the_referrer() {
         ["ann", "curl \"8\"", "https://a.test/b"]
     );
 }
+
+#[sim_test::test]
+async fn a_request_without_a_route_is_a_failure_only_if_it_had_one() {
+    let fixture = Fixture::start().await;
+    let failures_after = async |host, path| {
+        assert_eq!(fixture.send("GET", path, &[("host", host)], "").await.status(), 404);
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        fixture.alarming_failures()
+    };
+    fixture.route(json!({ "host": "shop.test", "path": "/api" })).await;
+    assert_eq!(failures_after("unknown.test", "/api").await, 0);
+    assert_eq!(failures_after("shop.test", "/wp-admin").await, 0);
+
+    fixture.route(json!({ "host": "shpo.test", "path": "/api" })).await;
+    assert_eq!(failures_after("unknown.test", "/api").await, 0);
+    assert_eq!(failures_after("shop.test", "/wp-admin").await, 0);
+    assert_eq!(failures_after("shop.test", "/api/orders").await, 1);
+}
