@@ -153,14 +153,29 @@ tests:
         exp_samples:
           - labels: '{alertname="AlthingNoLeader", severity="critical"}'
             value: 1
-  - name: leaders come and go
+  - name: a rolling restart of five members hands the leadership on five times
     interval: 1m
     input_series:
       - series: 'etcd_server_leader_changes_seen_total{job="althing", instance="a"}'
+        values: '1x15 1 2 3 4 5x15'
+      - series: 'etcd_server_leader_changes_seen_total{job="althing", instance="e"}'
+        values: '1x15 2 3 4 5 1x15'
+      - series: 'althing_anomaly_leader_changes_total{job="althing", instance="a"}'
+        values: '0x35'
+      - series: 'althing_anomaly_leader_changes_total{job="althing", instance="e"}'
+        values: '0x35'
+    promql_expr_test:
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 27m
+        exp_samples: []
+  - name: leaders come and go
+    interval: 1m
+    input_series:
+      - series: 'althing_anomaly_leader_changes_total{job="althing", instance="a"}'
         values: '1+1x30'
-      - series: 'etcd_server_leader_changes_seen_total{job="althing", instance="b"}'
+      - series: 'althing_anomaly_leader_changes_total{job="althing", instance="b"}'
         values: '1+1x30'
-      - series: 'etcd_server_leader_changes_seen_total{job="althing", instance="c"}'
+      - series: 'althing_anomaly_leader_changes_total{job="althing", instance="c"}'
         values: '1+1x30'
     promql_expr_test:
       - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})

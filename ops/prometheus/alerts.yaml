@@ -40,9 +40,10 @@ groups:
           runbook: >-
             Run `althing doctor --endpoints` with all members. It shows whether too few are up, or they cannot reach each other.
 
+      # etcd's own counter includes the hand-overs of a rolling restart, and the first leader that each new process sees.
       - alert: AlthingManyLeaderChanges
         expr: >-
-          max by (cluster, job) (increase(etcd_server_leader_changes_seen_total{job=~".*(althing|etcd).*"}[15m])) >= 4
+          max by (cluster, job) (increase(althing_anomaly_leader_changes_total{job=~".*(althing|etcd).*"}[15m])) >= 4
         for: 5m
         labels:
           severity: warning

@@ -199,6 +199,11 @@ impl Metric {
         self.describe().0
     }
 
+    /// Whether it changes when another member stops or returns: clients and leaderships move, and the nearest peer may be another.
+    pub(crate) fn follows_members(self) -> bool {
+        matches!(self.cause(), Cause::TrafficChange | Cause::SlowNetwork | Cause::HighCpu | Cause::HighMemory)
+    }
+
     pub(crate) fn label(self) -> &'static str {
         self.describe().1
     }

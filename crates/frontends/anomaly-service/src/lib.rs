@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Invariants:
-//! - SilentWhenQuiet  After its start, a member sends nothing until it has seen something unusual, or an administrator asks.
+//! - SilentWhenQuiet  After its start, a member sends nothing until it has seen something unusual, an administrator asks, or it stops.
 //! - NoConsensus      Nothing is proposed, so it works without a quorum and beside members of any version.
 //!
 //! Not here: the detector, the rules, and what makes an incident (`anomaly-core`).
@@ -15,6 +15,8 @@
 mod exchange;
 mod messages;
 mod openapi;
+mod planned_stops;
+mod planted;
 mod routes;
 mod sampler;
 mod silence_file;

@@ -27,6 +27,14 @@ pub(crate) const STATUS: Method<StatusRequest, Status> =
     Method::new("monitor.status", Codec::JSON, Codec::JSON);
 pub(crate) const PROFILES: Method<ProfilesRequest, Profiles> =
     Method::new("monitor.profiles", Codec::JSON, Codec::JSON);
+pub(crate) const STOPPING: Method<Stopping, ()> = Method::new("monitor.stopping", Codec::JSON, Codec::JSON);
+
+/// The sender is about to stop on purpose.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Stopping {
+    /// Its name.
+    pub(crate) member: String,
+}
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StatusRequest {

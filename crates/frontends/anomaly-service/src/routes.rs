@@ -51,6 +51,11 @@ impl Collector for Monitor {
             &open,
         );
         text.counter(
+            "althing_anomaly_leader_changes_total",
+            "Changes of the leader of `default` that no planned stop explains.",
+            state.unplanned_leader_changes,
+        );
+        text.counter(
             "althing_anomaly_dropped_records_total",
             "Logins, denials and reads that came too fast for intrusion detection.",
             self.host.users().access_log().dropped(),

@@ -40,6 +40,10 @@ struct Sampler<S> {
     started: Instant,
     sampled: Instant,
     totals: Totals,
+    /// At the previous sample: the last leader that was known, and the count of all changes.
+    leader: Option<types::NodeId>,
+    all_leader_changes: u64,
+    /// The count of unplanned changes at each of the latest samples.
     leader_changes: VecDeque<u64>,
     /// When processor time was last read, and what it was.
     cpu: Option<(Instant, Duration)>,
@@ -56,6 +60,9 @@ impl Monitor {
             started: now,
             sampled: now,
             totals: Totals::new(),
+            leader: None,
+            // The first leader that a process sees is no change.
+            all_leader_changes: 1,
             leader_changes: VecDeque::new(),
             cpu: None,
             strangers: Strangers::default(),
@@ -67,6 +74,7 @@ impl Monitor {
             }
         });
         self.start_exchange();
+        self.start_announcing_stops();
     }
 }
 
@@ -80,9 +88,10 @@ impl<S: Source> Sampler<S> {
         let interval = std::mem::replace(&mut self.sampled, Instant::now()).elapsed();
         let totals = self.read_totals(&groups, default);
         let mut samples = quotients(&std::mem::replace(&mut self.totals, totals), &self.totals);
-        samples.push(self.leader_changes(default));
-        samples.extend(self.resources());
         let (now_ms, members) = (now_ms(), host.members());
+        // Before the tick, which may find that the old leader is already back.
+        samples.push(self.leader_changes(default, &members));
+        samples.extend(self.resources());
 
         let observer = &mut monitor.state().observer;
         observer.tick(now_ms, interval.as_millis() as u64, peer_traffic(default, &members));
@@ -132,14 +141,23 @@ impl<S: Source> Sampler<S> {
         totals
     }
 
-    fn leader_changes(&mut self, default: &node::Handle) -> Sample {
-        let total = default.metrics().leader_changes.get();
+    fn leader_changes(&mut self, default: &node::Handle, members: &[MemberInfo]) -> Sample {
+        let all = default.metrics().leader_changes.get().max(self.all_leader_changes);
+        let new = all - std::mem::replace(&mut self.all_leader_changes, all);
+        let old_leader = self.leader;
+        self.leader = default.leader().or(old_leader);
+        // In a rolling restart, a process's first leader can stop before any sample has seen it.
+        let mut may_have_led = members.iter().filter(|member| old_leader.is_none_or(|id| id == member.id));
+        let mut state = self.monitor.state();
+        if !may_have_led.any(|member| state.observer.is_stopped(&member.name)) {
+            state.unplanned_leader_changes += new;
+        }
+        let total = state.unplanned_leader_changes;
         if self.leader_changes.len() == LEADER_SAMPLES {
             self.leader_changes.pop_front();
         }
         self.leader_changes.push_back(total);
-        // The first leader that a process sees is no change.
-        (Metric::LeaderChanges, None, total.saturating_sub(self.leader_changes[0].max(1)) as f64)
+        (Metric::LeaderChanges, None, (total - self.leader_changes[0]) as f64)
     }
 
     fn resources(&mut self) -> Vec<Sample> {
@@ -184,6 +202,7 @@ fn peer_traffic(default: &node::Handle, members: &[MemberInfo]) -> Vec<PeerTraff
             name: member.name.clone(),
             sent: peer.sent_bytes.get() + peer.sent_failures.get(),
             received: peer.received_bytes.get(),
+            connections_lost: peer.lanes_lost.get(),
             is_connected: peer.lanes_connected.get() >= LANES,
             must_answer: default.leader().is_none_or(|leader| leader == id || leader == default.id()),
         }));

@@ -32,6 +32,8 @@ pub(crate) struct State {
     pub(crate) log: EventLog,
     /// The events that this member has opened.
     pub(crate) opened: BTreeMap<Cause, u64>,
+    /// The changes of `default`'s leader that no planned stop explains.
+    pub(crate) unplanned_leader_changes: u64,
     pub(crate) silences: Silences,
     /// The ids of ongoing events that this member has opened, and that are not yet in `opened`.
     pub(crate) uncounted: BTreeSet<String>,
@@ -62,6 +64,7 @@ impl Monitor {
             observer: Observer::default(),
             log,
             opened: BTreeMap::new(),
+            unplanned_leader_changes: 0,
             silences,
             uncounted: BTreeSet::new(),
         });

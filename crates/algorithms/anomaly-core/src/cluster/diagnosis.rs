@@ -15,8 +15,13 @@ const OUTLIER_SAMPLES: usize = 9;
 /// Everything that is abnormal, likeliest cause first.
 pub(crate) fn findings(reports: &[Report]) -> Vec<Finding> {
     let mut findings = Vec::new();
+    // A member that reports runs, and whatever it says of its own absence is true.
+    let is_planned = |absence: &Finding, witness: &Report| {
+        absence.member != witness.member
+            && reports.iter().any(|report| report.stopped.contains(&absence.member))
+    };
     for report in reports {
-        findings.extend(report.absences.iter().cloned());
+        findings.extend(report.absences.iter().filter(|absence| !is_planned(absence, report)).cloned());
         findings.extend(report.readings.iter().filter_map(|reading| judge(reading, &report.member, reports)));
     }
     findings.cold_sort_by_key(|finding| (finding.cause(), finding.since_ms));

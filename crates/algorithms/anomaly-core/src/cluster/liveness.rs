@@ -1,4 +1,5 @@
-//! Finds absent members from the traffic that consensus sends anyway, without sending any.
+//! Finds absent members from the traffic that consensus sends anyway, without sending any. A member that has announced its stop is
+//! not absent, until it has come back or stayed away for long.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +12,10 @@ const ABSENT_SAMPLES: u32 = 5;
 const STARTING_SAMPLES: u32 = 60;
 /// How long a pause of this process is reported after it has ended.
 const PAUSE_REPORTED_MS: u64 = 10_000;
+/// Samples for which a peer may stay away after a planned stop. That allows for a reboot, as the alert about a member that is down does.
+const PLANNED_STOP_SAMPLES: u32 = 600;
+/// Samples after a peer's return in which clients and leaderships may still move.
+const SETTLING_SAMPLES: u32 = 60;
 
 /// The counters of the connections to one peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,6 +26,8 @@ pub struct PeerTraffic {
     pub sent: u64,
     /// Grows whenever something arrives from it.
     pub received: u64,
+    /// Grows whenever a connection to it ends.
+    pub connections_lost: u64,
     /// Whether a connection to it is open.
     pub is_connected: bool,
     /// Whether consensus talks to it: one of the two leads, or nobody does. Other messages may go unanswered, as a member of an
@@ -33,6 +40,8 @@ pub(crate) struct Liveness {
     peers: BTreeMap<String, Peer>,
     /// The last pause of this process: when it ended, and its length.
     pause: Option<(u64, u64)>,
+    /// Samples for which a planned stop still explains a change of load.
+    settling: u32,
 }
 
 #[derive(Debug, Default)]
@@ -42,9 +51,34 @@ struct Peer {
     /// quiescent leader writes to nobody, so silence alone means nothing.
     missed: u32,
     since_ms: u64,
+    stop: Option<PlannedStop>,
+}
+
+#[derive(Debug)]
+struct PlannedStop {
+    /// The peer's count when it announced the stop. It goes on talking for a while, which is no return.
+    connections_lost: u64,
+    samples_left: u32,
 }
 
 impl Liveness {
+    pub(crate) fn expect_stop(&mut self, name: &str) {
+        let peer = self.peers.entry(name.to_owned()).or_default();
+        let connections_lost = peer.traffic.connections_lost;
+        peer.stop = Some(PlannedStop { connections_lost, samples_left: PLANNED_STOP_SAMPLES });
+        self.settling = SETTLING_SAMPLES;
+    }
+
+    /// The peers that have announced a stop, and are not back or overdue.
+    pub(crate) fn stopped(&self) -> impl Iterator<Item = &str> {
+        self.peers.iter().filter(|(_, peer)| peer.stop.is_some()).map(|(name, _)| name.as_str())
+    }
+
+    /// Whether a planned stop is under way, or has just ended.
+    pub(crate) fn is_settling(&self) -> bool {
+        self.settling > 0
+    }
+
     /// Takes a sample of all peers, `interval_ms` after the previous one.
     pub(crate) fn observe(&mut self, now_ms: u64, interval_ms: u64, peers: Vec<PeerTraffic>) {
         if interval_ms >= u64::from(ABSENT_SAMPLES) * 1000 {
@@ -54,6 +88,8 @@ impl Liveness {
         for traffic in peers {
             self.peers.entry(traffic.name.clone()).or_default().observe(now_ms, traffic);
         }
+        let is_any_stopped = self.stopped().next().is_some();
+        self.settling = if is_any_stopped { SETTLING_SAMPLES } else { self.settling.saturating_sub(1) };
     }
 
     /// The members that are absent, as `me` sees it.
@@ -69,7 +105,8 @@ impl Liveness {
             })
             .collect();
         // One member is likelier to be cut off than all the others.
-        let is_alone = self.peers.len() > 1 && self.peers.values().all(|peer| peer.missed > 1);
+        let is_alone =
+            self.peers.len() > 1 && self.peers.values().all(|peer| peer.missed > 1 && peer.stop.is_none());
         if is_alone && let Some(since_ms) = findings.iter().map(|finding| finding.since_ms).max() {
             findings = vec![finding(Metric::Isolation, me, since_ms)];
         }
@@ -85,7 +122,17 @@ impl Liveness {
 
 impl Peer {
     fn observe(&mut self, now_ms: u64, traffic: PeerTraffic) {
-        if traffic.received != self.traffic.received || (traffic.is_connected && !traffic.must_answer) {
+        let is_present =
+            traffic.received != self.traffic.received || (traffic.is_connected && !traffic.must_answer);
+        if let Some(stop) = &mut self.stop {
+            stop.samples_left -= 1;
+            let is_back =
+                is_present && traffic.is_connected && traffic.connections_lost > stop.connections_lost;
+            if is_back || stop.samples_left == 0 {
+                self.stop = None;
+            }
+        }
+        if is_present {
             self.missed = 0;
         } else if traffic.sent != self.traffic.sent || !traffic.is_connected {
             if self.missed == 0 {
@@ -97,6 +144,7 @@ impl Peer {
     }
 
     fn is_absent(&self) -> bool {
-        self.missed > if self.traffic.received == 0 { STARTING_SAMPLES } else { ABSENT_SAMPLES }
+        let allowed = if self.traffic.received == 0 { STARTING_SAMPLES } else { ABSENT_SAMPLES };
+        self.missed > allowed && self.stop.is_none()
     }
 }

@@ -25,6 +25,9 @@ pub struct Report {
     pub(crate) readings: Vec<Reading>,
     pub(crate) absences: Vec<Finding>,
     pub(crate) suspicions: Vec<Suspicion>,
+    /// The members whose planned stop it knows of. A member that was down itself has missed the announcement.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) stopped: Vec<String>,
 }
 
 /// Learns one member's metrics and clients.
@@ -43,8 +46,20 @@ impl Observer {
         let has_room =
             route.is_none() || self.trackers.len() < SERIES_MAX || self.trackers.contains_key(&series);
         if has_room && (value as f32).is_finite() {
-            self.trackers.entry(series).or_insert_with(|| Tracker::new(metric)).observe(now_ms, value);
+            let is_change_expected = metric.follows_members() && self.liveness.is_settling();
+            let tracker = self.trackers.entry(series).or_insert_with(|| Tracker::new(metric));
+            tracker.observe(now_ms, value, is_change_expected);
         }
+    }
+
+    /// Takes a peer's announcement that it stops on purpose.
+    pub fn expect_stop(&mut self, member: &str) {
+        self.liveness.expect_stop(member);
+    }
+
+    /// Whether a peer has announced its stop, and is not back or overdue.
+    pub fn is_stopped(&self, member: &str) -> bool {
+        self.liveness.stopped().any(|name| name == member)
     }
 
     /// Is called once a second, with the time that has really passed since the last call and the traffic of every peer.
@@ -81,6 +96,7 @@ impl Observer {
             readings,
             absences: self.liveness.findings(now_ms, member),
             suspicions: self.intrusions.suspicions(member),
+            stopped: self.liveness.stopped().map(str::to_owned).collect(),
         }
     }
 }

@@ -77,7 +77,8 @@ impl Tracker {
         }
     }
 
-    pub(crate) fn observe(&mut self, now_ms: u64, sample: f64) {
+    /// With `is_change_expected`, a new level is learnt at once instead of reported.
+    pub(crate) fn observe(&mut self, now_ms: u64, sample: f64, is_change_expected: bool) {
         if self.history.len() == HISTORY_SAMPLES {
             self.history.pop_front();
         }
@@ -91,7 +92,8 @@ impl Tracker {
 
         let (sensitivity, seconds) = (self.metric.sensitivity(), (now_ms / 1000) as i64);
         let is_abnormal = value > sensitivity.ceiling
-            || (self.is_far_outside(seconds, value, &sensitivity)
+            || (!is_change_expected
+                && self.is_far_outside(seconds, value, &sensitivity)
                 && self.detector.peek_excess(seconds, value) >= EXCESS_MIN);
         self.deviation.add(now_ms, is_abnormal, sensitivity.persistence);
         // Members' disks are alike as a rule. Their loads and their distances from each other are not.
@@ -192,7 +194,7 @@ mod tests {
         let first_suspect = (4 * 86_400..8 * 86_400).step_by(10).find(|second: &u64| {
             let rise = (1.0 - ((second % 86_400) as f64 / 3600.0 - 14.0).abs() / 8.0).max(0.0);
             let traffic = if second / 86_400 == 7 { 0.0 } else { 1000.0 * rise };
-            tracker.observe(second * 1000, 20.0 + traffic + rng.below(10) as f64);
+            tracker.observe(second * 1000, 20.0 + traffic + rng.below(10) as f64, false);
             tracker.is_suspect(second * 1000)
         });
         let second = first_suspect.expect("a deviation");
@@ -204,7 +206,7 @@ mod tests {
     #[test]
     fn a_tracked_metric_takes_less_than_four_kilobytes() {
         let mut tracker = Tracker::new(Metric::LogSync);
-        (0..1000).for_each(|second| tracker.observe(second * 1000, 0.002));
+        (0..1000).for_each(|second| tracker.observe(second * 1000, 0.002, false));
         let bytes = size_of::<Tracker>() + tracker.history.capacity() * size_of::<(u64, f32)>();
         assert!(bytes < 4000, "{bytes}");
     }

@@ -1,6 +1,6 @@
 use anomaly_core::{Cause, Change, EventLog, Metric};
 
-use crate::cluster::{Cluster, ROUTE};
+use crate::cluster::{Cluster, NAMES, ROUTE};
 
 #[test]
 fn three_hours_of_spiky_noise_raise_no_event_and_need_no_exchange() {
@@ -122,4 +122,58 @@ fn both_sides_of_a_partition_blame_the_lone_member_and_agree_on_one_event_afterw
     alone.merge(cluster.log.events().to_vec());
     cluster.log.merge(vec![own]);
     assert_eq!(alone.events(), [cluster.only_event().clone()]);
+}
+
+#[test]
+fn a_rolling_restart_is_no_event_although_the_clients_move_for_good() {
+    let mut cluster = Cluster::after(400);
+    for (index, heir) in [(0, 1), (1, 2), (2, 0)] {
+        cluster.stop(index);
+        cluster.members[heir].levels.push((Metric::RequestRate, 20_000.0));
+        cluster.run(90);
+        cluster.start(index);
+        cluster.run(400);
+    }
+    assert_eq!((cluster.named(), cluster.exchanges), (vec![], 0));
+}
+
+#[test]
+fn a_crash_is_an_event_even_right_after_a_restart_or_while_another_member_is_stopped() {
+    for victim in [1, 2] {
+        let mut cluster = Cluster::after(20);
+        cluster.stop(2);
+        if victim == 2 {
+            // No sample sees it gone.
+            cluster.start(2);
+        }
+        cluster.run(2);
+        cluster.kill(victim);
+        cluster.run(10);
+        assert_eq!(cluster.named(), [(Cause::MemberDown, Some(NAMES[victim]))]);
+    }
+}
+
+#[test]
+fn a_stopped_member_is_an_event_after_ten_minutes_even_for_one_that_missed_the_announcement() {
+    let mut cluster = Cluster::after(20);
+    cluster.stop(2);
+    cluster.start(1);
+    cluster.run(590);
+    assert_eq!(cluster.named(), []);
+    cluster.run(20);
+    assert_eq!(cluster.named(), [(Cause::MemberDown, Some("c"))]);
+}
+
+#[test]
+fn a_restart_hides_no_slow_disk_and_no_later_change_of_traffic() {
+    let mut cluster = Cluster::after(400);
+    cluster.stop(2);
+    cluster.members[1].levels.push((Metric::LogSync, 0.2));
+    cluster.run(20);
+    cluster.members[1].levels.clear();
+    cluster.start(2);
+    cluster.run(90);
+    cluster.members[0].levels.push((Metric::RequestRate, 20_000.0));
+    cluster.run(60);
+    assert_eq!(cluster.named(), [(Cause::SlowDisk, Some("b")), (Cause::TrafficChange, Some("a"))]);
 }

@@ -24,6 +24,9 @@ pub struct Member {
     pub levels: Vec<(Metric, f64)>,
     pub is_paused: bool,
     pub is_cut_off: bool,
+    is_down: bool,
+    /// How often its process has ended.
+    ends: u64,
     /// Seconds in which it has sent heartbeats or answers.
     heard: u64,
     last_tick_ms: Option<u64>,
@@ -37,6 +40,12 @@ pub struct Cluster {
     /// Seconds in which reports had to be exchanged.
     pub exchanges: u64,
     rng: Rng,
+}
+
+impl Member {
+    fn is_present(&self) -> bool {
+        !self.is_paused && !self.is_cut_off && !self.is_down
+    }
 }
 
 impl Cluster {
@@ -61,13 +70,33 @@ impl Cluster {
     pub fn run(&mut self, seconds: u64) {
         for _ in 0..seconds {
             self.now_ms += 1000;
-            for member in self.members.iter_mut().filter(|member| !member.is_paused && !member.is_cut_off) {
+            for member in self.members.iter_mut().filter(|member| member.is_present()) {
                 member.heard += 1;
             }
             (0..NAMES.len()).for_each(|index| self.sample(index));
             self.judge_users();
             self.report();
         }
+    }
+
+    /// The member tells the others, drains for three seconds, and ends.
+    pub fn stop(&mut self, index: usize) {
+        for (_, other) in self.members.iter_mut().enumerate().filter(|(other, _)| *other != index) {
+            other.observer.expect_stop(NAMES[index]);
+        }
+        self.run(3);
+        self.kill(index);
+    }
+
+    pub fn kill(&mut self, index: usize) {
+        self.members[index].is_down = true;
+        self.members[index].ends += 1;
+    }
+
+    /// A new process, which remembers nothing.
+    pub fn start(&mut self, index: usize) {
+        let Member { heard, ends, .. } = self.members[index];
+        self.members[index] = Member { heard, ends, ..Member::default() };
     }
 
     /// The only event, which must exist.
@@ -84,7 +113,7 @@ impl Cluster {
     }
 
     fn sample(&mut self, index: usize) {
-        if self.members[index].is_paused {
+        if self.members[index].is_paused || self.members[index].is_down {
             return;
         }
         let peers =
@@ -114,7 +143,14 @@ impl Cluster {
             true => (self.now_ms, peer.heard),
             false => (self.now_ms, 1),
         };
-        PeerTraffic { name: NAMES[to].to_owned(), sent, received, is_connected: true, must_answer }
+        PeerTraffic {
+            name: NAMES[to].to_owned(),
+            sent,
+            received,
+            connections_lost: peer.ends,
+            is_connected: !peer.is_down,
+            must_answer,
+        }
     }
 
     fn judge_users(&mut self) {
@@ -128,8 +164,7 @@ impl Cluster {
     }
 
     fn report(&mut self) {
-        let present =
-            || self.members.iter().zip(NAMES).filter(|(member, _)| !member.is_paused && !member.is_cut_off);
+        let present = || self.members.iter().zip(NAMES).filter(|(member, _)| member.is_present());
         if self.log.open().next().is_none()
             && !present().any(|(member, _)| member.observer.has_news(self.now_ms, 3))
         {
