@@ -152,8 +152,12 @@ const EXTRAS: &[Service] = &[
     service!("hung-transactions", 8, |cluster| Payouts::new(cluster)?).on(hangs::KEYSPACE, PLACED_ETCD).in_system(),
     service!("subscribers", 6, |cluster| Subscribers::new(cluster, rand::random())).in_system(),
     service!("hung-backends", 6, |cluster| Inserts(Routes::new(cluster)?)).on("gateway", None).in_system().afterwards(|site| {
-        hung_backends::check(&site.admin(), site.cluster.addresses("default")[0], site.cluster.addresses("gateway")[0], site.setup.seed)
+        let hung = hung_backends::check(&site.admin(), site.cluster.addresses("default")[0], site.cluster.addresses("gateway")[0], site.setup.seed)?;
+        Ok(format!("{hung}; {}", crate::dead_backends::check(site)?))
     }),
+    // Only if it is named, since it takes minutes. These features make an ordinary day slow or eventful.
+    service!("ordinary-day", 0, |cluster| Inserts(Routes::new(cluster)?)).on("gateway", None).in_system().afterwards(crate::ordinary_day::check)
+        .excluding(races::EXCLUDED),
     service!("hung-holders", 6, Locks)
         .afterwards(|site| hung_holders::check(&site.admin(), &site.cluster.addresses("default")[..site.setup.members], site.setup.seed)),
     service!("short-steps", 45, ShortSteps { joins: true }).in_system().afterwards(|site| lock_times::check(&site.cluster)),
@@ -278,7 +282,7 @@ impl Service {
         let same_kinds = [
             ["locks", "overlapping-readers", "traces", "hung-holders", "round-trips", "lock-races"]
                 .as_slice(),
-            &["gateway", "hung-backends", "gateway-races"],
+            &["gateway", "hung-backends", "ordinary-day", "gateway-races"],
             &["memcached", "memcached-races"],
             &["transactions", "transaction-races"],
             &["outbox", "outbox-races"],

@@ -31,6 +31,7 @@ const RUNS: &[(Aim, &str)] = &[
     (Aim::Faults, "$sim-cluster --seeds 45 --lasting"),
     (Aim::Faults, "$sim-cluster --seeds 30 --narrow"),
     (Aim::Faults, "$sim-cluster --seeds 24 --service hung-backends"),
+    (Aim::Faults, "$sim-cluster --seeds 6 --plain --members 3 --service ordinary-day"),
     (Aim::Faults, "$sim-cluster --seeds 12 --service hung-holders"),
     (Aim::Faults, "$sim-cluster --seeds 12 --service wrong-clock"),
     (Aim::Faults, "$sim-cluster --seeds 12 --service power-cuts"),

@@ -12,6 +12,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from http.client import HTTPConnection, IncompleteRead
 from pathlib import Path
@@ -75,17 +76,20 @@ def fetch(connection: HTTPConnection, path: str) -> str:
     return "whole" if body == BODY else f"status {response.status}"
 
 
-def configuration(address: str, directory: Path) -> str:
+def site(address: str, directory: Path) -> str:
     locations = "".join(f"location /{name}/ {{ proxy_http_version 1.1; {text.format(directory=directory)} }}" for name, text in LOCATIONS.items())
+    return f"server {{ listen {address}:{PORT}; {locations} }}"
+
+
+def configuration(http: str, directory: Path) -> str:
     temporary = "".join(f"{kind}_temp_path {directory}/{kind};" for kind in ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"])
-    server = f"server {{ listen {address}:{PORT}; {locations} }}"
-    return f"daemon off; master_process off; user root; pid {directory}/pid; events {{}} http {{ access_log off; {temporary} {server} }}"
+    return f"daemon off; master_process off; user root; pid {directory}/pid; events {{}} http {{ access_log off; {temporary} {http} }}"
 
 
-def start_proxies(cleanup: ExitStack, althing: str, directory: Path) -> None:
+def start_proxies(cleanup: ExitStack, althing: str, directory: Path, site_at: Callable[[str], str]) -> None:
     client = start_member(cleanup, althing)
     for address in [NGINX, GATEWAY]:
-        (directory / f"{address}.conf").write_text(configuration(address, directory))
+        (directory / f"{address}.conf").write_text(configuration(site_at(address), directory))
     start(cleanup, directory / "nginx.log", ["nginx", "-e", "stderr", "-c", f"{directory}/{NGINX}.conf"])
     importing = [*client, "route", "import", f"{directory}/{GATEWAY}.conf"]
     routes, described = (subprocess.run(importing + flags, check=True, capture_output=True).stdout for flags in [[], ["--json"]])
@@ -109,7 +113,7 @@ def main(althing: str) -> None:
         listeners = far.run(lambda: [socket.create_server((FAR, port)) for port in [PLAIN_PORT, TLS_PORT]])
         for arguments in zip(listeners, [None, tls], strict=True):
             threading.Thread(target=serve, args=arguments, daemon=True).start()
-        start_proxies(cleanup, althing, directory)
+        start_proxies(cleanup, althing, directory, lambda address: site(address, directory))
         connections = {name: cleanup.enter_context(closing(HTTPConnection(address, PORT, timeout=60))) for name, address in [("nginx", NGINX), ("the gateway", GATEWAY)]}
         until("both serve", lambda: all(fetch(it, "/plain/until-close") == "whole" for it in connections.values()))
         for name, connection in connections.items():

@@ -26,7 +26,9 @@ pub(super) fn compare_examples(althing: &Althing) -> anyhow::Result<()> {
         "only one should be refused: {report}"
     );
     println!("{}", report.trim_end());
-    println!("{}", tools::run(&mut script("nginx_backends.py", althing)?)?.trim_end());
+    for name in ["nginx_backends.py", "nginx_dead_backends.py"] {
+        println!("{}", tools::run(&mut script(name, althing)?)?.trim_end());
+    }
     Ok(())
 }
 
