@@ -213,6 +213,10 @@ impl ServerContext {
         }
         self.quota.admit(&command).await?;
         if etcd_machine::takes_space(&command) {
+            // Its replica would refuse too, but only after the budget, whose refusal keeps the client here.
+            if budget::withdrawal::sends_clients_away() {
+                return Err(errors::NO_LEADER.into());
+            }
             let room = if self.other.is_none() {
                 budget::disk::admit_essential()
             } else {

@@ -325,6 +325,17 @@ pub(crate) fn of_shortage(shortage: budget::Shortage) -> Status {
     Status::resource_exhausted(format!("etcdserver: {shortage}"))
 }
 
+/// The status of a request or a read for which this member alone has no memory. It must have had no effect.
+pub(crate) fn of_own_shortage(shortage: budget::Shortage) -> Status {
+    if budget::withdrawal::sends_clients_away() {
+        return NO_LEADER.into();
+    }
+    let mut status = of_shortage(shortage);
+    let flag = tonic::metadata::MetadataValue::from_static("true");
+    status.metadata_mut().insert(etcd_proto::MEMBER_REFUSAL_METADATA, flag);
+    status
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -65,7 +65,8 @@ async fn tell(context: Arc<ServerContext>, news: mpsc::Sender<Answer>) {
 
 async fn current(context: &ServerContext) -> pb::HealthCheckResponse {
     context.wait_for_hand_over().await;
-    let is_serving = context.has_leader() && context.handle.waiting().is_none();
+    let is_serving =
+        context.has_leader() && context.handle.waiting().is_none() && budget::withdrawal::cause().is_none();
     let status = if is_serving { ServingStatus::Serving } else { ServingStatus::NotServing };
     pb::HealthCheckResponse { status: status.into() }
 }

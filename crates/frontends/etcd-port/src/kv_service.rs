@@ -236,7 +236,7 @@ fn finish_read<T>(
     context.metrics.reads[usize::from(result.is_ok())].record(started.elapsed());
     result.map_err(|error| match error {
         ReadError::Kv(KvError::ResponseTooLarge) => {
-            errors::of_shortage(budget::memory::refuse_buffer("an etcd response"))
+            errors::of_own_shortage(budget::memory::refuse_buffer("an etcd response"))
         }
         other => errors::of_read(other),
     })

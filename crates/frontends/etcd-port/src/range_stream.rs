@@ -95,7 +95,7 @@ async fn send<T: Send + 'static>(
         "a long etcd range",
     );
     if let Err(shortage) = pages {
-        parts.send(Err(crate::errors::of_shortage(shortage))).await.ok();
+        parts.send(Err(crate::errors::of_own_shortage(shortage))).await.ok();
         return;
     }
     let mut bytes_max = FIRST_BYTES;

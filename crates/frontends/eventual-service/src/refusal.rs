@@ -18,6 +18,7 @@ pub(crate) fn of_request(error: Error) -> ApiError {
             (StatusCode::GATEWAY_TIMEOUT, "unknown_outcome")
         }
         Error::ReadOnly
+        | Error::Withdrawn(_)
         | Error::UncheckedClock
         | Error::Request(RequestError::UncheckedClock | RequestError::Update(UpdateError::UncheckedClock))
         | Error::Unreachable(_)

@@ -99,6 +99,7 @@ impl Backend {
         label: Label,
         tracing: &mut Tracing,
     ) -> Result<Vec<Reply>, Unavailable> {
+        budget::withdrawal::admit().map_err(Unavailable::of)?;
         if let Some(first) =
             operations.iter().position(|operation| matches!(operation.action, Action::Store(_)))
             && budget::memory::admit_write(KEYSPACE).is_err()

@@ -57,7 +57,7 @@ impl Memcached {
             byte = first_byte => byte?,
             () = backend.host.shutdown().requested() => return Ok(()),
         };
-        if backend.is_cut_off() {
+        if backend.is_cut_off() || budget::withdrawal::sends_clients_away() {
             // Closing with the request unread resets the connection. Clients leave a server for that, and not for `SERVER_ERROR`.
             sim_hooks::reached!("a member that is cut off resets a memcached connection");
             let call = Call::new(Class::Other, Ending::Unavailable);

@@ -405,7 +405,7 @@ impl<'a> Connection<'a> {
         self.driver.shrink_input();
         self.shrink_buffers();
         if self.count_buffers() {
-            self.session.out.error(&redis_machine::Error::with_code("OOM", refuse_buffer("a Redis request")));
+            self.session.out.error(&crate::request_cost::refusal(refuse_buffer("a Redis request")));
             self.session.is_closing = true;
         }
         Ok(())

@@ -146,6 +146,9 @@ fn admit(session: &Session, spec: &'static Spec, args: &[&[u8]]) -> Result<Admit
             spec.name
         )));
     }
+    if spec.route() != Route::FrontEnd {
+        budget::withdrawal::admit().map_err(|withdrawn| Error::with_code("CLUSTERDOWN", withdrawn))?;
+    }
     redis_store::admit_command(&session.hub.name, spec).map_err(|cause| Error::with_code("OOM", cause))?;
     if matches!(spec.name, "flushall" | "flushdb") {
         redis_store::note_flush(session.id(), &session.login.user());

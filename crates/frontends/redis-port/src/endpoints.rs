@@ -82,8 +82,11 @@ impl Hub {
         self.primary(shards, 0).filter(|_| shards.count() == 1 && (link.leader().is_some() || is_electing()))
     }
 
-    /// Whether this member reaches no shard's leader, and it is not just an election.
+    /// Whether this member reaches no shard's leader, and it is not just an election. A member that has withdrawn counts too.
     pub(crate) fn is_cut_off(&self, shards: &Shards) -> bool {
+        if budget::withdrawal::sends_clients_away() {
+            return true;
+        }
         shards.links.iter().all(|it| match it.link.local() {
             Some(local) => local.node().outage().is_some(),
             None => it.link.leader().is_none(),

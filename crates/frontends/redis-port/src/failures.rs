@@ -10,7 +10,9 @@ pub(crate) const FELL_BEHIND: Reason =
     Reason::rejection("the client fell behind, and was disconnected", "let it read faster, or publish less");
 
 /// Each `error` is the start of a reply, and the first that matches counts.
-const REASONS: [Reason; 22] = [
+const REASONS: [Reason; 23] = [
+    // An eventual keyspace has no `maxmemory`, and never evicts.
+    Reason::failure("OOM most members hold more", "delete keys, add members, or raise the keyspace's quota"),
     Reason::failure(
         "OOM",
         "delete keys, raise maxmemory or the quota, or set a maxmemory-policy that evicts",

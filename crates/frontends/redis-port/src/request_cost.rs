@@ -1,5 +1,6 @@
 //! Estimates the memory that a request takes on its member, from its arrival to its reply.
 
+use budget::Shortage;
 use budget::memory::{Reservation, check_reservation};
 use redis_machine::{Commands, Error, Result};
 
@@ -22,7 +23,7 @@ const COMMAND_BYTES: usize = 48;
 #[inline]
 pub(crate) fn reserve(reservation: &mut Reservation, args: &[&[u8]], what: &str) -> Result {
     let cost = cost(Commands::size_of(args), args.len());
-    reservation.add(cost, what).map_err(|shortage| Error::with_code("OOM", shortage))
+    reservation.add(cost, what).map_err(refusal)
 }
 
 /// Checks a command that is still arriving, and has announced `bytes` in so many `arguments`.
@@ -30,8 +31,12 @@ pub(crate) fn reserve(reservation: &mut Reservation, args: &[&[u8]], what: &str)
 /// # Errors
 /// The member has no memory for it.
 pub(crate) fn check_announced(bytes: usize, arguments: usize) -> Result {
-    check_reservation(cost(bytes, arguments), "a Redis request")
-        .map_err(|shortage| Error::with_code("OOM", shortage))
+    check_reservation(cost(bytes, arguments), "a Redis request").map_err(refusal)
+}
+
+/// The error for a request that this member has no memory for. Clients stay after `OOM`, so a member that has withdrawn does not say that.
+pub(crate) fn refusal(shortage: Shortage) -> Error {
+    Error::with_code(if budget::withdrawal::sends_clients_away() { "CLUSTERDOWN" } else { "OOM" }, shortage)
 }
 
 fn cost(bytes: usize, arguments: usize) -> usize {

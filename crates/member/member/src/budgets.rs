@@ -168,6 +168,9 @@ impl Collector for Budgets {
                 report.add(Condition::critical(name, cause, advice));
             }
         };
+        if let Some(Shortage { resource, cause }) = budget::withdrawal::cause() {
+            add(resource, format!("{cause}; it is not ready, so that its clients go to the other members"));
+        }
         disk::shortage(0).into_iter().for_each(|cause| add(Resource::Disk, cause));
         let resident = describe_resident().map(|text| format!("; {text}")).unwrap_or_default();
         for Shortage { resource, cause } in memory::shortages().into_values() {

@@ -1,7 +1,7 @@
 //! Tells the other members while this one is short of disk, so that they stop adding to the keyspaces that it holds.
 //!
 //! That gives deletes and moves the time to make room. If the shortage lasts, the member is *spared*: all members accept writes again, as long as
-//! each of its groups has a quorum of members that are in sync and have room. If its disk then fills, it counts as down.
+//! each of its groups has a quorum of members that are in sync and have room. If its disk then fills, it withdraws.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -138,8 +138,10 @@ fn short_keyspaces(keyspaces: &Keyspaces) -> Vec<String> {
         return Vec::new();
     }
     let mut names: BTreeSet<_> = keyspaces.replicas().into_iter().map(|replica| replica.keyspace).collect();
+    let catalog = keyspaces.catalog();
     names.retain(|name| match name.as_str() {
         DEFAULT | SYSTEM => is_nearly_full,
+        _ if catalog.keyspace(name).is_some_and(|keyspace| keyspace.is_memory_only()) => false,
         _ => is_short || in_memory.get(name).is_some_and(|shortage| shortage.resource == Resource::Disk),
     });
     names.into_iter().collect()

@@ -34,6 +34,7 @@ mod planted;
 mod service;
 mod status;
 mod tls_files;
+mod withdrawal;
 mod work;
 
 pub use context::Context;

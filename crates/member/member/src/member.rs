@@ -257,6 +257,7 @@ fn start_parts(
     setup.collectors.push(Arc::new(service_kit::SystemShares::start(&context.host)));
     setup.collectors.push(Arc::new(Budgets::start(context)));
     crate::disks::start(context);
+    crate::withdrawal::start(context);
     setup.collectors.push(Arc::new(MissingReplicas(context.keyspaces.clone())));
     setup.collectors.push(Arc::new(FailedReplicas(context.clone())));
     setup.collectors.push(Arc::new(TlsFiles(context.clone())));

@@ -23,4 +23,8 @@ sim_hooks::bugs! {
     RestartIsNotChecked,
     /// One nearly full disk makes all members refuse writes for good
     ShortDiskStopsAll,
+    /// A member without disk, memory or descriptors refuses what the others serve, and says that it is ready
+    ExhaustedMemberStaysReady,
+    /// When all members are short of memory, all send their clients away
+    AllMembersWithdraw,
 }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use types::sync::lock;
@@ -12,6 +12,9 @@ use crate::{Resource, Shortage};
 /// A port may hold this many times what is still free: 7/8 of what the others leave. One address on it may hold 3/4.
 const PORT_FACTOR: u64 = 7;
 const ADDRESS_FACTOR: u64 = 3;
+
+/// A port that has refused every address counts as full until it holds less than this many times what is free.
+const RELIEVED_FACTOR: u64 = 5;
 
 /// So many connections of each port come out of the reserve if need be, so that an operator always gets in.
 const PORT_CONNECTIONS_MIN: u64 = 4;
@@ -34,6 +37,8 @@ struct Ledger {
     /// Outbound connections since the last count. They may have been closed.
     dialed: u64,
     next_count: Option<Instant>,
+    /// The last port that had no room for any address, as long as it is full.
+    full_port: Weak<Port>,
 }
 
 /// The connections of one listening socket.
@@ -113,9 +118,18 @@ pub fn check_files(count: u64) -> Result<(), String> {
     ledger.check_files(count)
 }
 
+/// Says so if a port has no room for any new client. One address that has taken its share does not count.
+pub(crate) fn exhaustion() -> Option<String> {
+    let mut ledger = lock(&PROCESS);
+    if ledger.full_port.strong_count() > 0 {
+        ledger.count_if_due();
+    }
+    ledger.exhaustion()
+}
+
 impl Ledger {
     const fn new(limit: u64) -> Ledger {
-        Ledger { limit, connections: 0, others: 0, dialed: 0, next_count: None }
+        Ledger { limit, connections: 0, others: 0, dialed: 0, next_count: None, full_port: Weak::new() }
     }
 
     /// For files and peers that are not open yet.
@@ -150,12 +164,28 @@ impl Ledger {
         Ok(())
     }
 
-    fn admit(&mut self, port: &Port, client: IpAddr) -> Result<(), String> {
+    fn exhaustion(&mut self) -> Option<String> {
+        let port = self.full_port.upgrade()?;
+        let connections = lock(&port.held).total;
+        if connections < self.free().saturating_mul(RELIEVED_FACTOR) {
+            self.full_port = Weak::new();
+            return None;
+        }
+        Some(format!(
+            "too many connections for {} file descriptors: {} has {connections}",
+            self.limit, port.name
+        ))
+    }
+
+    fn admit(&mut self, port: &Arc<Port>, client: IpAddr) -> Result<(), String> {
         let (mut held, free) = (lock(&port.held), self.free());
         let own = held.by_address.get(&client).copied().unwrap_or(0);
-        let has_share =
-            held.total >= free.saturating_mul(PORT_FACTOR) || own >= free.saturating_mul(ADDRESS_FACTOR);
+        let is_full = held.total >= free.saturating_mul(PORT_FACTOR);
+        let has_share = is_full || own >= free.saturating_mul(ADDRESS_FACTOR);
         if has_share && held.total >= PORT_CONNECTIONS_MIN {
+            if is_full {
+                self.full_port = Arc::downgrade(port);
+            }
             return Err(format!(
                 "too many connections for {} file descriptors: {} has {}, and {own} of them are from {client}",
                 self.limit, port.name, held.total
@@ -207,13 +237,26 @@ mod tests {
     }
 
     #[test]
+    fn only_a_port_that_refuses_every_address_is_exhausted_and_stays_so_until_it_has_room_for_many() {
+        let (mut ledger, port) = (Ledger { others: 96, ..Ledger::new(1024) }, Port::new("redis"));
+        fill(&mut ledger, &port, 1);
+        assert_eq!(ledger.exhaustion(), None);
+        fill(&mut ledger, &port, 2);
+        assert!(ledger.exhaustion().unwrap().ends_with("redis has 700"));
+        (0..10).for_each(|_| ledger.release(&port, address(2)));
+        assert!(ledger.exhaustion().is_some());
+        (0..90).for_each(|_| ledger.release(&port, address(2)));
+        assert_eq!(ledger.exhaustion(), None);
+    }
+
+    #[test]
     fn files_that_would_pass_the_limit_are_refused_by_its_name() {
         let ledger = Ledger { others: 96, ..Ledger::new(1024) };
         assert_eq!(ledger.check_files(864), Ok(()));
         assert!(ledger.check_files(4000).unwrap_err().contains("the limit of 1024 leaves 864"));
     }
 
-    fn fill(ledger: &mut Ledger, port: &Port, client: u8) -> u64 {
+    fn fill(ledger: &mut Ledger, port: &Arc<Port>, client: u8) -> u64 {
         std::iter::from_fn(|| ledger.admit(port, address(client)).ok()).count() as u64
     }
 

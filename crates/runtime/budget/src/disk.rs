@@ -108,8 +108,9 @@ pub fn set_spared(is_spared: bool) -> bool {
 }
 
 /// A spared member stores every write that the others accept, so refusing its own clients would save no space. Once its disk is full it
-/// falls behind, and sends them away.
+/// [withdraws](crate::withdrawal).
 pub(crate) fn follows_the_others() -> bool {
+    sim_hooks::planted!(SparedMemberRefuses => return false);
     is_spared() && !is_full()
 }
 

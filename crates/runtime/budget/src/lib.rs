@@ -11,8 +11,10 @@ pub mod descriptors;
 pub mod disk;
 mod long_reads;
 pub mod memory;
+mod planted;
 mod shortage;
 pub mod transfers;
+pub mod withdrawal;
 
 pub use long_reads::LongReads;
 pub use shortage::{Refusals, Resource, Shortage};

@@ -29,11 +29,14 @@ pub enum Error {
     #[error(transparent)]
     Request(#[from] RequestError),
     /// The update would add data.
-    #[error("this member holds more of the keyspace than its quota of {0} bytes allows")]
+    #[error("most members hold more of the keyspace than its quota of {0} bytes allows")]
     NoSpace(u64),
     /// The update would add data to a disk that is nearly full.
     #[error(transparent)]
     Shortage(#[from] budget::Shortage),
+    /// Another member would serve it.
+    #[error(transparent)]
+    Withdrawn(#[from] budget::withdrawal::Withdrawn),
     /// The request needs members that do not answer.
     #[error("no answer from {}", .0.join(", "))]
     Unreachable(Vec<String>),

@@ -32,6 +32,7 @@ mod model;
 mod options;
 mod planted;
 mod questions;
+mod quota;
 mod replica;
 mod store;
 mod stores;

@@ -5,4 +5,6 @@ sim_hooks::bugs! {
     EmptyReplicaCounts,
     /// With an eventual keyspace, no backup can be taken while a member is down
     BackupNeedsEveryMember,
+    /// A member above an eventual keyspace's quota refuses its clients' writes, while the others accept theirs
+    QuotaIsJudgedAlone,
 }

@@ -51,7 +51,7 @@ pub(crate) struct Replica {
     drain: JoinSet<()>,
     /// The digest of the ring that the core was last given.
     ring_digest: Option<u64>,
-    questions: [Registration; 2],
+    questions: [Registration; 3],
 }
 
 impl Definition {
@@ -114,7 +114,8 @@ impl Replica {
         };
         let receivers = Receivers { core: inputs, fault: fault.clone() };
         let links = Arc::new(Links::open(keyspaces, definition.id, receivers)?);
-        let questions = [LIST.serve(links.rpc(), &local), RING_DIGEST.serve(links.rpc(), &local)];
+        let list = LIST.serve(links.rpc(), &local);
+        let ring_digest = RING_DIGEST.serve(links.rpc(), &local);
 
         let driver =
             CoreThread::new(cluster.clone(), (core, clock), wal, links.clone(), settings.election_timeout);
@@ -130,6 +131,7 @@ impl Replica {
             name: definition.keyspace.name.clone(),
             options: tokio::sync::watch::Sender::new(options),
             default_quota_bytes,
+            quota: Default::default(),
             cluster,
             local,
             links,
@@ -142,6 +144,7 @@ impl Replica {
             updating: Default::default(),
             ring: definition.id,
         }));
+        let questions = [list, ring_digest, store.serve_comparisons()];
         Ok(Replica { store, config, thread, drain: JoinSet::new(), ring_digest: None, questions })
     }
 

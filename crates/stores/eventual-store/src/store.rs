@@ -24,6 +24,7 @@ use crate::links::Links;
 use crate::listing::{Listing, Page, Row, Source};
 use crate::options::Options;
 use crate::questions::{ANSWER_TIMEOUT, LIST, Question, Respondent};
+use crate::quota::Quota;
 
 /// Rows of a backup that are written at the same time.
 const RESTORE_BATCH_ROWS: usize = 128;
@@ -47,6 +48,7 @@ pub(crate) struct Shared {
     pub(crate) options: watch::Sender<Options>,
     /// For a keyspace without a quota of its own; 0 is none.
     pub(crate) default_quota_bytes: u64,
+    pub(crate) quota: Quota,
     /// Group 0, for the members' names.
     pub(crate) cluster: node::Handle,
     pub(crate) local: Respondent,
@@ -128,7 +130,7 @@ impl Store {
         *self.0.options.borrow()
     }
 
-    fn quota_bytes(&self) -> u64 {
+    pub(crate) fn quota_bytes(&self) -> u64 {
         self.options().quota_bytes.unwrap_or(self.0.default_quota_bytes)
     }
 
@@ -137,6 +139,7 @@ impl Store {
     /// # Errors
     /// [`Error`].
     pub async fn request(&self, request: Request) -> Result<Response, Error> {
+        budget::withdrawal::admit()?;
         let Some(update) = &request.update else { return self.submit(request).await };
         if !self.0.cluster.await_leaderless_writes(ANSWER_TIMEOUT).await {
             return Err(RequestError::Busy.into());
@@ -146,7 +149,7 @@ impl Store {
             return Err(Error::ReadOnly);
         }
         if adds_data(update) {
-            self.check_quota()?;
+            self.check_room().await?;
         }
         self.submit(request).await
     }
@@ -156,6 +159,7 @@ impl Store {
     /// # Errors
     /// [`Error`].
     pub async fn count(&self, key: Bytes, scope: Scope) -> Result<Option<u64>, Error> {
+        budget::withdrawal::admit()?;
         if !self.0.cluster.version().has(Feature::EventualCounts) {
             return Ok(None);
         }
@@ -340,11 +344,10 @@ impl Store {
             .unwrap_or_else(|| format!("{:x}", id.0))
     }
 
-    fn check_quota(&self) -> Result<(), Error> {
+    async fn check_room(&self) -> Result<(), Error> {
         budget::disk::admit_write()?;
         budget::disk::admit_elsewhere(self.name())?;
-        let is_full = (1..self.0.published.borrow().core.visible_bytes()).contains(&self.quota_bytes());
-        if is_full { Err(Error::NoSpace(self.quota_bytes())) } else { Ok(()) }
+        if self.is_full().await { Err(Error::NoSpace(self.quota_bytes())) } else { Ok(()) }
     }
 
     /// Returns when the updates that have begun have ended.

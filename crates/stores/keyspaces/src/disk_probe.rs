@@ -85,7 +85,7 @@ impl DiskHealth {
         self.samples.drain(..self.samples.len().saturating_sub(SAMPLES));
     }
 
-    /// A member that `is_short` of disk refuses the writes that are sent or forwarded to it.
+    /// A member that `is_short` of disk, or has withdrawn, may refuse the clients that come to a leader.
     fn compare(&mut self, others: Vec<Duration>, is_short: bool, now: Instant) {
         self.usual = median(others);
         let fault = self.fault(now);
@@ -194,7 +194,8 @@ pub(crate) async fn run(keyspaces: Keyspaces) {
         tokio::time::sleep(INTERVAL).await;
         let others = keyspaces.census().sync_times_of_others(Instant::now());
         let is_short = budget::disk::shortage(0).is_some()
-            || budget::memory::shortages().values().any(|shortage| shortage.resource == Resource::Disk);
+            || budget::memory::shortages().values().any(|shortage| shortage.resource == Resource::Disk)
+            || budget::withdrawal::cause().is_some();
         keyspaces.disk_health().compare(
             others,
             is_short && keyspaces.default_store().trusts_peers(),

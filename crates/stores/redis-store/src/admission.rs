@@ -1,6 +1,6 @@
 //! Refuses writes for which a member has no memory or disk, before they reach the log.
 
-use budget::memory::admit_write;
+use budget::memory::{admit_logged, admit_write};
 use budget::{Shortage, disk};
 use redis_machine::{Request, Route, Spec, flag, table};
 
@@ -12,15 +12,14 @@ pub fn admit_command(keyspace: &str, spec: &Spec) -> Result<(), Shortage> {
     if spec.has(flag::GROWS) {
         admit_write(keyspace)?;
     } else if fills_the_log(spec) {
-        disk::admit(0)?;
-        disk::admit_elsewhere(keyspace)?;
+        admit_logged(keyspace)?;
     }
     Ok(())
 }
 
 /// Admits what another member has forwarded. That one hears of this member's disk only after a moment.
 pub(crate) fn admit_forwarded(request: &Request) -> Result<(), Shortage> {
-    if disk::shortage(0).is_some() && takes_space(request) { disk::admit(0) } else { Ok(()) }
+    if disk::shortage(0).is_some() && takes_space(request) { disk::admit_write() } else { Ok(()) }
 }
 
 fn takes_space(request: &Request) -> bool {

@@ -32,7 +32,10 @@ pub enum StoreError {
 
 impl From<budget::Shortage> for StoreError {
     fn from(shortage: budget::Shortage) -> StoreError {
-        StoreError::ShareFull(shortage.cause)
+        match budget::withdrawal::admit() {
+            Ok(()) => StoreError::ShareFull(shortage.cause),
+            Err(withdrawn) => StoreError::Unavailable(withdrawn.to_string()),
+        }
     }
 }
 

@@ -242,6 +242,16 @@ impl Store {
         Ok(self.txn(TxnRequest { success: operations, ..TxnRequest::default() }).await?.0)
     }
 
+    /// The rule of the etcd port, so that every member refuses a lock when it refuses a key.
+    fn admit_to_disks(&self) -> Result<(), budget::Shortage> {
+        let keyspace = self.entry.as_ref().map_or(crate::DEFAULT, |entry| &entry.name);
+        match keyspace {
+            crate::DEFAULT | crate::SYSTEM => budget::disk::admit_essential()?,
+            _ => budget::disk::admit_write()?,
+        }
+        budget::disk::admit_elsewhere(keyspace)
+    }
+
     /// Replicates any command. Returns the revision after it and its response.
     pub fn propose(&self, command: Command) -> BoxFuture<'_, Result<(Revision, Response), StoreError>> {
         Box::pin(async move {
@@ -253,7 +263,7 @@ impl Store {
                 None if self.is_full() && etcd_machine::takes_space(&command) => {
                     return Err(KvError::NoSpace.into());
                 }
-                None if etcd_machine::takes_space(&command) => budget::disk::admit_essential()?,
+                None if etcd_machine::takes_space(&command) => self.admit_to_disks()?,
                 None => {}
             }
             if let Some(prefix) = self.handle.full_prefix(&command)? {

@@ -3,7 +3,8 @@
 //! Invariants:
 //! - `ReadEverywhere`: a read goes to every endpoint before it fails.
 //! - `WriteOnce`: a write whose response is lost may have been executed, so it is reported as such and not sent again. The next
-//!   endpoint is tried only if this one cannot be connected to, or answers that it has no leader or is still catching up.
+//!   endpoint is tried only if this one cannot be connected to, or answers that it has no leader, is still catching up, or
+//!   refuses for a reason of its own.
 //! - `PasswordOnce`: a rejected password is not tried at further endpoints.
 //!
 //! The generic functions only encode and decode. The rest returns boxed futures, so that callers do not compile it again.
@@ -141,7 +142,9 @@ impl Client {
                 Err(error) => Err(Status::unavailable(Failure::from(error).what())),
             };
             match &result {
-                Err(status) if is_outage(status) => attempt.failed(&CallError::of_status(status)),
+                Err(status) if is_outage(status) || is_refused_by_member(status) => {
+                    attempt.failed(&CallError::of_status(status))
+                }
                 _ => attempt.answered(is_logged_out(&result)),
             }
             result
@@ -162,6 +165,7 @@ impl Client {
                 Err(error) if error.cause == Cause::Credentials => return Err(error),
                 Err(error) => error,
                 Ok(channel) => match answer(self.timeout(), call(channel)).await {
+                    Err(status) if is_refused_by_member(&status) => CallError::of_status(&status),
                     Err(status) if is_outage(&status) => {
                         attempt.peer.diagnose(CallError::of_status(&status)).await
                     }
@@ -184,7 +188,10 @@ impl Client {
                     Err(error) if error.cause == Cause::Credentials => return Err(error.into()),
                     Err(error) => error,
                     Ok(channel) => match answer(self.timeout(), request.send(channel)).await {
-                        Err(status) if CallError::of_status(&status).had_no_effect() => {
+                        Err(status)
+                            if is_refused_by_member(&status)
+                                || CallError::of_status(&status).had_no_effect() =>
+                        {
                             CallError::of_status(&status)
                         }
                         Err(status) if is_outage(&status) => {
@@ -207,6 +214,11 @@ impl Client {
             Err(round.error().into())
         })
     }
+}
+
+/// Whether only this member refuses the call, which had no effect.
+fn is_refused_by_member(status: &Status) -> bool {
+    status.metadata().contains_key(etcd_proto::MEMBER_REFUSAL_METADATA)
 }
 
 /// Whether the token has expired, or the member has forgotten it.

@@ -199,6 +199,8 @@ mod tests {
         is_paused: AtomicBool,
         /// It tells the probes so.
         has_no_leader: AtomicBool,
+        /// It refuses gRPC calls for a reason of its own, and does not tell the probes.
+        is_short: AtomicBool,
         /// Without the probes.
         requests: AtomicUsize,
     }
@@ -224,6 +226,10 @@ mod tests {
             if request.uri().path() == PROBE_PATH && server.has_no_leader.load(Ordering::Relaxed) {
                 let mut body = respond.send_response(Response::new(()), false).unwrap();
                 body.send_data(Bytes::from_static(NOT_SERVING), true).unwrap();
+            } else if server.is_short.load(Ordering::Relaxed) {
+                let mut status = tonic::Status::resource_exhausted("etcdserver: no memory");
+                status.metadata_mut().insert(etcd_proto::MEMBER_REFUSAL_METADATA, "true".parse().unwrap());
+                respond.send_response(status.into_http(), true).unwrap();
             } else if !server.is_paused.load(Ordering::Relaxed) {
                 respond.send_response(Response::new(()), true).unwrap();
             }
@@ -273,6 +279,18 @@ mod tests {
         assert_eq!(requests([&first, &second]), [1, 0]);
         post(&client).await.unwrap();
         assert_eq!(requests([&first, &second]), [1, 1]);
+    }
+
+    #[sim_test::test]
+    async fn a_call_that_one_member_refuses_for_itself_goes_to_each_other_member_once() {
+        let ((first_address, first), (second_address, second)) = (server().await, server().await);
+        [&first, &second].iter().for_each(|server| server.is_short.store(true, Ordering::Relaxed));
+        let client = Client::to(&[first_address, second_address]);
+        let failure = client.write(&PutRequest::default()).await.unwrap_err();
+        assert!(failure.what().ends_with("no memory"), "{failure}");
+        assert_eq!(requests([&first, &second]), [1, 1]);
+        client.read(&crate::proto::pb::RangeRequest::default()).await.unwrap_err();
+        assert_eq!(requests([&first, &second]), [2, 2]);
     }
 
     #[sim_test::test]

@@ -72,3 +72,6 @@ pub mod health {
 
 /// The gRPC metadata that has `RoleGet` list only the permissions without a scope, and not also those of its keyspace.
 pub const UNSCOPED_METADATA: &str = "althing-unscoped";
+
+/// The gRPC metadata of a refusal that is only this member's. The request had no effect, and another member may serve it.
+pub const MEMBER_REFUSAL_METADATA: &str = "althing-member-refusal";

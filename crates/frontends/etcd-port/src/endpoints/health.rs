@@ -155,6 +155,9 @@ async fn unhealthy(context: &ServerContext, request: &Request<()>) -> Option<Str
     if is_serializable {
         return Check::SerializableRead.run(context).await.err().map(|why| format!("RANGE ERROR:{why}"));
     }
+    if let Some(shortage) = budget::withdrawal::cause() {
+        return Some(format!("OUT OF {}", shortage.resource.name().to_uppercase()));
+    }
     context.wait_for_hand_over().await;
     if context.handle.leader().is_none() {
         return Some("RAFT NO LEADER".to_owned());

@@ -43,7 +43,7 @@ impl Translator {
         let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
         let count = text.iter().filter(|byte| matches!(byte, b',' | b'{')).count();
         let _held = budget::memory::admit_buffer(count * VALUE_BYTES, "an etcd request in JSON")
-            .map_err(crate::errors::of_shortage)?;
+            .map_err(crate::errors::of_own_shortage)?;
         let values = serde_json::Deserializer::from_slice(text).into_iter::<Value>();
         let mut messages = values.map(|value| self.request(value?));
         let first =

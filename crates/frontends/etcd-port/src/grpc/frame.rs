@@ -89,7 +89,7 @@ where
             // Grows by doubling as bytes arrive, instead of trusting the announcement.
             message_len(&received, len_max)?;
         }
-        let _held = admit_buffer(received.len(), "an etcd request").map_err(errors::of_shortage)?;
+        let _held = admit_buffer(received.len(), "an etcd request").map_err(errors::of_own_shortage)?;
         match next_data(&mut body).await? {
             Some(_) if received.len() > PREFIX_LEN + len_max => {
                 return Err(too_large(received.len(), len_max));

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use budget::memory::refuse_buffer;
 use redis_machine::limits::COMMAND_BYTES_MAX;
-use redis_machine::{Error, Output};
+use redis_machine::Output;
 use serving::lifecycle::{Delay, Received};
 use serving::{ConnectionDriver, Shutdown, Stream};
 
@@ -71,7 +71,7 @@ impl Connection {
                 Received::Input => {}
                 Received::End => break,
                 Received::TooMuch => {
-                    self.out.error(&Error::with_code("OOM", refuse_buffer("a Redis request")));
+                    self.out.error(&crate::request_cost::refusal(refuse_buffer("a Redis request")));
                     break;
                 }
             }

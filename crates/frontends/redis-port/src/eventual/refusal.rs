@@ -64,7 +64,9 @@ pub(super) fn of_open(error: OpenError) -> Error {
 }
 
 pub(super) fn of_request(error: eventual_store::Error) -> Error {
-    use eventual_store::Error::{NoSpace, ReadOnly, Request, Shortage, Stopped, UncheckedClock, Unreachable};
+    use eventual_store::Error::{
+        NoSpace, ReadOnly, Request, Shortage, Stopped, UncheckedClock, Unreachable, Withdrawn,
+    };
     match error {
         Request(RequestError::Update(UpdateError::WrongType)) => WRONG_TYPE,
         Request(RequestError::Update(UpdateError::NotAnInteger)) => {
@@ -82,6 +84,7 @@ pub(super) fn of_request(error: eventual_store::Error) -> Error {
         )
         | UncheckedClock => Error::with_code("TRYAGAIN", error),
         NoSpace(_) | Shortage(_) => Error::with_code("OOM", error),
+        Withdrawn(_) => Error::with_code("CLUSTERDOWN", error),
         ReadOnly => Error::with_code("READONLY", error),
         Request(_) => Error::new(error),
     }

@@ -221,12 +221,15 @@ impl Session {
 /// The fields that clients look at when they connect, and this member's view of the keyspace.
 fn info(store: &Store) -> String {
     let (status, quorums) = (store.status(), store.options().quorums);
+    // Load balancers that look for `role:master` then drop this member.
+    let role =
+        if budget::withdrawal::sends_clients_away() { "slave\r\nmaster_link_status:down" } else { "master" };
     let lines = [
         "# Server".to_owned(),
         format!("redis_version:{VERSION}"),
         "redis_mode:standalone".to_owned(),
         "loading:0".to_owned(),
-        "role:master".to_owned(),
+        format!("role:{role}"),
         "\r\n# Althing".to_owned(),
         "althing_model:eventual".to_owned(),
         format!("althing_replicas:{}", quorums.n()),

@@ -71,6 +71,7 @@ impl Watch {
         log_changes(&changed);
         self.was_ready |= unready.is_none();
         let unready = unready.or_else(|| self.context.health.state().unserved.values().next().cloned());
+        let unready = unready.or_else(|| budget::withdrawal::cause().map(|shortage| shortage.cause));
         self.context.health.state().of_replicas = summarized(conditions);
         self.context.health.set_unready(unready);
         self.context.host.shutdown().lifecycle().set_cut_off(self.cut_off(&groups));
@@ -140,10 +141,12 @@ impl Watch {
         progress.observe(sample(group, &health.state().peers), elapsed);
         let (outage, out_of_sync) = (progress.outage(), health.state().peers.out_of_sync(group.id));
         planted!(StalledZookeeperFollower => if group.keyspace == "zookeeper" { return None });
+        // Every port knows how to send the clients of a stalled replica away.
+        let shown = outage.or(budget::withdrawal::sends_clients_away().then_some(Outage::Stalled));
         // As in etcd, its clients say themselves whether they wait for a leader.
-        let refuses = outage == Some(Outage::Stalled) || group.kv().is_none();
-        planted!(AbandonedCommandRuns => let refuses = outage == Some(Outage::Stalled));
-        group.node.set_health(node::Health { outage, refuses, out_of_sync });
+        let refuses = shown == Some(Outage::Stalled) || group.kv().is_none();
+        planted!(AbandonedCommandRuns => let refuses = shown == Some(Outage::Stalled));
+        group.node.set_health(node::Health { outage: shown, refuses, out_of_sync });
         if outage != before && outage == Some(Outage::Stalled) {
             reached!("a replica stalls");
             // A leader that does not apply expires no lease or session.

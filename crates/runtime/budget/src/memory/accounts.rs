@@ -151,6 +151,24 @@ pub fn admit_write(keyspace: &str) -> Result<(), Shortage> {
     }
 }
 
+/// Admits a write that the machine itself stops at the allowance, but whose arguments would still be written to the log.
+///
+/// # Errors
+/// The disk of one of the keyspace's replicas is short.
+pub fn admit_logged(keyspace: &str) -> Result<(), Shortage> {
+    let has_files_here = || {
+        let accounts: Vec<_> = lock(&ACCOUNTS).iter().filter_map(Weak::upgrade).collect();
+        accounts.iter().any(|it| it.keyspace == keyspace && it.has_files.load(Relaxed))
+    };
+    // The list of shortages is only as new as the last measurement, and one of memory hides one of the disk.
+    if disk::shortage(0).is_some() && has_files_here() {
+        disk::admit_write()?;
+    }
+    let lacks_disk = IS_ANY_SHORT.load(Relaxed)
+        && lock(&SHORTAGES).get(keyspace).is_some_and(|it| it.resource == Resource::Disk);
+    if lacks_disk { admit_write(keyspace) } else { disk::admit_elsewhere(keyspace) }
+}
+
 /// The keyspaces that [`admit_write`] refuses.
 pub fn shortages() -> BTreeMap<String, Shortage> {
     lock(&SHORTAGES).clone()

@@ -19,7 +19,9 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-pub use accounts::{Account, Allowance, admit_write, evicting_keyspaces, hear, keyspace_bytes, shortages};
+pub use accounts::{
+    Account, Allowance, admit_logged, admit_write, evicting_keyspaces, hear, keyspace_bytes, shortages,
+};
 pub use buffers::{Buffer, admit_buffer, buffer_bytes_max, counted, refuse_buffer};
 pub use caches::{Cache, CacheShare};
 pub use reservations::{Reservation, check_reservation};
@@ -33,6 +35,9 @@ const RESERVE_BYTES: u64 = 256 << 20;
 /// Growth stops at this much resident memory. Keyspaces stop first, so that a full one leaves room for other clients' requests.
 const KEYSPACES_STOP_PERCENT: u64 = 85;
 const BUFFERS_STOP_PERCENT: u64 = 90;
+
+/// A member that has withdrawn for its memory returns below this much, so that its clients do not move back and forth.
+const RETURN_PERCENT: u64 = 88;
 
 /// Keyspaces that evict shrink above this much.
 const CACHES_SHRINK_PERCENT: u64 = 80;
@@ -101,7 +106,7 @@ pub fn limit_bytes() -> Option<u64> {
 pub fn usage() -> Option<Usage> {
     let limit_bytes = LIMIT.load(Relaxed);
     let footprint = footprint();
-    let resident = Resident { bytes: footprint.resident_bytes, limit_bytes, elapsed: Duration::ZERO };
+    let resident = last_resident();
     (limit_bytes != UNLIMITED).then(|| Usage {
         limit_bytes,
         keyspace_bytes: footprint.keyspace_bytes,
@@ -110,6 +115,28 @@ pub fn usage() -> Option<Usage> {
         buffer_bytes: buffers::held_bytes(),
         is_under_pressure: resident.headroom(CACHES_SHRINK_PERCENT) == 0,
     })
+}
+
+/// Says so if resident memory leaves no room for any large request or reply.
+pub(crate) fn exhaustion(is_withdrawn: bool) -> Option<String> {
+    let resident = last_resident();
+    let percent = if is_withdrawn { RETURN_PERCENT } else { BUFFERS_STOP_PERCENT };
+    (resident.headroom(percent) == 0).then(|| {
+        format!(
+            "the member's memory is nearly used up: {} of {} MiB are resident",
+            resident.bytes >> 20,
+            resident.limit_bytes >> 20
+        )
+    })
+}
+
+/// Whether resident memory is well below the point at which large requests are refused.
+pub(crate) fn has_headroom() -> bool {
+    last_resident().headroom(KEYSPACES_STOP_PERCENT) > 0
+}
+
+fn last_resident() -> Resident {
+    Resident { bytes: footprint().resident_bytes, limit_bytes: LIMIT.load(Relaxed), elapsed: Duration::ZERO }
 }
 
 /// The size of a cache that a replica has in full while it is busy: its log's recent entries, or its encrypted engine's blocks.

@@ -129,7 +129,8 @@ impl Connection {
 
 impl Handler for Connection {
     fn refusal(&self, cause: &str) -> String {
-        crate::http::refusal(cause)
+        // The libraries take an answer that is not JSON for a broken connection, after which they cannot repeat a write.
+        crate::http::refusal(&serde_json::json!({ "error": "unavailable", "message": cause }).to_string())
     }
 
     fn serve(self, mut stream: Box<dyn Stream>, peer: Peer) -> Pending<'static, ()> {

@@ -76,7 +76,10 @@ fn of_keyspace(name: &str, views: &[View<'_>]) -> Vec<Finding> {
     }
     if let Some((member, ring)) = worst(views, (100.0 * QUOTA_USED_MAX) as u64, percent_of_quota) {
         let what = format!("{} uses {} of {}", member.name, size(ring.size_bytes), size(ring.quota_bytes));
-        findings.push(wrong(what, "delete keys, or add members"));
+        findings.push(wrong(
+            what,
+            &format!("delete keys, add members, or althing keyspace update {name} --quota SIZE"),
+        ));
     }
     // The keyspace still serves all keys, so the rest does not change the exit code.
     let warning = |what: String, remedy: &str| {
@@ -161,6 +164,12 @@ mod tests {
             "n2 reaches too few replicas to read or write 1 %",
         );
         says(&with(|ring| ring.members_down = 1), "cart: n2 cannot reach 1 of 3 members");
+        says(
+            &with(|ring| {
+                (ring.members_down, ring.names_down, ring.hidden_bytes) = (1, vec!["n3".to_owned()], 9 << 20)
+            }),
+            "9.0 MiB of deleted and expired keys wait for n3",
+        );
         says(&with(|ring| ring.members = 2), "each key has only 2 of 3 replicas");
         says(&with(|ring| ring.is_joining = true), "cart: the replica on n2 is not filled");
         says(&with(|ring| ring.hints = 5000), "n2 holds 5000 hints");
