@@ -2,12 +2,14 @@
 //!
 //! ```text
 //!   healthy: doctor is clean, can-stop says yes ─▶ the fault begins ─▶ the healthy members' clients recover ─▶ repairs end
-//!            ─▶ whoever may stop is stopped ─▶ the fault is removed, for the usual final checks
+//!            ─▶ no client stays refused ─▶ whoever may stop is stopped ─▶ the fault is removed, for the usual final checks
 //! ```
 
 mod checks;
 mod measured;
+mod refusals;
 mod renewals;
+mod shortages;
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -25,6 +27,7 @@ use workloads::healing::hosts;
 use workloads::services::await_progress;
 
 use self::measured::Measured;
+use self::shortages::Shortage;
 use crate::attrition::{FOR_GOOD, pass, until};
 use crate::services::MEMORY_ONLY;
 use crate::site::{DiskTrouble, Site};
@@ -50,7 +53,8 @@ const VICTIM: usize = 2;
 pub enum Lasting {
     SlowDisk,
     HungDisk,
-    NearlyFullDisk,
+    /// The member runs out of something.
+    Short(Shortage),
     /// The header of one replica's log is overwritten.
     DamagedReplica,
     /// A journal and a log are cut short, while only one other member has their last writes.
@@ -71,10 +75,10 @@ pub enum Lasting {
 }
 
 impl Lasting {
-    pub const ALL: [Lasting; 15] = [
+    pub const ALL: [Lasting; 19] = [
         Lasting::SlowDisk,
         Lasting::HungDisk,
-        Lasting::NearlyFullDisk,
+        Lasting::Short(Shortage::NearlyFullDisk),
         Lasting::DamagedReplica,
         Lasting::TruncatedFiles,
         Lasting::Flapping,
@@ -87,6 +91,10 @@ impl Lasting {
         Lasting::Measured(Measured::StarvedLeader),
         Lasting::Measured(Measured::FreshFaults),
         Lasting::Measured(Measured::MachineFaults),
+        Lasting::Short(Shortage::FullDisk),
+        Lasting::Short(Shortage::Memory),
+        Lasting::Short(Shortage::Descriptors),
+        Lasting::Short(Shortage::Quota),
     ];
 
     /// Consecutive seeds take turns.
@@ -104,7 +112,7 @@ impl Lasting {
             | Lasting::LargePackets
             | Lasting::Measured(_)
             | Lasting::DamagedUnplacedReplica => 3,
-            Lasting::NearlyFullDisk | Lasting::DamagedReplica => 3 + (seed % 2) as usize,
+            Lasting::Short(_) | Lasting::DamagedReplica => 3 + (seed % 2) as usize,
         }
     }
 
@@ -114,6 +122,9 @@ impl Lasting {
             Lasting::UnequalMembers | Lasting::Measured(_) => &["placed-etcd"],
             Lasting::HungDisk => &["placed-etcd", "placed-redis", "zookeeper", "registry"],
             Lasting::DeathAndRestart => &["placed-etcd", MEMORY_ONLY],
+            Lasting::Short(Shortage::Quota) => &["placed-etcd"],
+            // Each protocol has its own way to send a client away.
+            Lasting::Short(_) => &["placed-etcd", "zookeeper", "memcached", "eventual"],
             _ => &["placed-etcd", "placed-redis"],
         }
     }
@@ -139,11 +150,16 @@ pub fn run(site: &mut Site, loads: &mut [Running], fault: Lasting) -> anyhow::Re
     checks::diagnosis_follows_the_clients(site)?;
     checks::every_member_may_stop(site)?;
 
-    let victim = if fault == Lasting::UnequalMembers { fill(site)? } else { VICTIM };
+    let victim = match fault {
+        Lasting::UnequalMembers => fill(site)?,
+        Lasting::Short(Shortage::Quota) => shortages::exceed_quota(site)?,
+        _ => VICTIM,
+    };
     let healthy: Vec<_> = all.iter().copied().filter(|node| *node != victim).collect();
     journal::note(None, "lasting", format!("{fault:?} at {}", site.cluster.name(victim)));
     let holder = (fault == Lasting::HungDisk).then(|| renewals::Holder::acquire(site, victim)).transpose()?;
     begin(site, fault, victim)?;
+    let crowd = (fault == Lasting::Short(Shortage::Descriptors)).then(|| shortages::crowd(site, victim));
     // Longer than the cluster waits before it acts, so that what it does is judged too.
     pass(site, 15_000, 15_000)?;
     holder.into_iter().try_for_each(|holder| holder.renews(site))?;
@@ -159,12 +175,17 @@ pub fn run(site: &mut Site, loads: &mut [Running], fault: Lasting) -> anyhow::Re
         _ => checks::doctor_names(site, victim)?,
     }
     checks::clients_recover(site, &healthy)?;
+    refusals::no_client_stays_refused(site, fault, victim)?;
     await_progress(loads, &healthy, 1)?;
     // No answer of `can-stop` can foresee the next crash of a member that is up just then.
     if fault != Lasting::Flapping {
         healthy.iter().try_for_each(|node| checks::stop_if_allowed(site, *node, &healthy))?;
     }
 
+    drop(crowd);
+    if let Lasting::Short(shortage) = fault {
+        shortage.spread_and_end(site)?;
+    }
     site.is_flapping = false;
     sim_env::drop_large_packets(None);
     site.end_disk_troubles(victim);
@@ -177,7 +198,7 @@ fn begin(site: &mut Site, fault: Lasting, victim: usize) -> anyhow::Result<()> {
         Lasting::Measured(_) => unreachable!("these faults have steps of their own"),
         Lasting::SlowDisk => site.trouble_disk(victim, DiskTrouble::Slow(SLOW_SYNC), FOR_GOOD),
         Lasting::HungDisk => site.trouble_disk(victim, DiskTrouble::Hangs, FOR_GOOD),
-        Lasting::NearlyFullDisk => site.trouble_disk(victim, DiskTrouble::NearlyFull, FOR_GOOD),
+        Lasting::Short(shortage) => shortage.begin(site, victim),
         Lasting::DamagedReplica | Lasting::DamagedUnplacedReplica => damage_replica(site, victim)?,
         Lasting::TruncatedFiles => truncate_files(site, victim)?,
         Lasting::Flapping => {

@@ -5,7 +5,6 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use crate::clock::Clock;
 use crate::kernel::{self, MachineState, ProcessState, Simulation, with};
 use crate::scheduler::Wait;
 
@@ -16,6 +15,11 @@ pub(crate) const SILENT_IP: Ipv4Addr = Ipv4Addr::new(10, 255, 255, 1);
 
 /// Ends each [`host_name`].
 pub(crate) const MACHINE_DOMAIN: &str = ".machine.test";
+
+/// Of each machine.
+pub(crate) const MEMORY_BYTES: u64 = 8 << 30;
+/// Of each process.
+pub(crate) const OPEN_FILES_MAX: u64 = 65_536;
 
 const MAIN_STACK_BYTES: usize = 8 << 20;
 const PANICKED: i32 = 101;
@@ -123,7 +127,7 @@ impl Machine {
     /// Adds a machine.
     pub fn new(ip: Ipv4Addr) -> Machine {
         with(|kernel| {
-            kernel.machines.push(MachineState { ip, clock: Clock::default() });
+            kernel.machines.push(MachineState::new(ip));
             Machine(kernel.machines.len() - 1)
         })
     }
@@ -163,6 +167,16 @@ impl Machine {
             true => kernel.net.blocked_ports.insert(address),
             false => kernel.net.blocked_ports.remove(&address),
         });
+    }
+
+    /// Tells its processes that this share of its memory is resident in each. Allocations still succeed.
+    pub fn set_resident_percent(self, percent: u64) {
+        with(|kernel| kernel.machines[self.0].resident_bytes = Some(MEMORY_BYTES / 100 * percent));
+    }
+
+    /// Tells its processes that each has this share of its limit of files open. They can still open more.
+    pub fn set_open_files_percent(self, percent: u64) {
+        with(|kernel| kernel.machines[self.0].open_files = Some(OPEN_FILES_MAX * percent / 100));
     }
 
     /// From now on its clocks gain this many parts per million.

@@ -39,6 +39,15 @@ pub(crate) struct Thread {
 pub(crate) struct MachineState {
     pub(crate) ip: Ipv4Addr,
     pub(crate) clock: Clock,
+    /// What each of its processes finds in `/proc`. Without a value, that file does not exist.
+    pub(crate) resident_bytes: Option<u64>,
+    pub(crate) open_files: Option<u64>,
+}
+
+impl MachineState {
+    pub(crate) fn new(ip: Ipv4Addr) -> MachineState {
+        MachineState { ip, clock: Clock::default(), resident_bytes: None, open_files: None }
+    }
 }
 
 #[derive(Default)]
@@ -193,7 +202,7 @@ impl Simulation {
             scheduler: Scheduler::default(),
             net: Net::default(),
             disks: Disks::default(),
-            machines: vec![MachineState { ip, clock: Clock::default() }],
+            machines: vec![MachineState::new(ip)],
             processes: vec![ProcessState::default()],
             pthreads: BTreeMap::new(),
             is_name_server_silent: false,

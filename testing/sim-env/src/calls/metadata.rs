@@ -9,6 +9,7 @@ use std::ptr::null_mut;
 use super::files::{as_path, checked, or_errno, status};
 use super::replace;
 use crate::clock::Clock;
+use crate::control::OPEN_FILES_MAX;
 use crate::disk::{self, host};
 use crate::kernel;
 
@@ -17,7 +18,6 @@ const DISK_BYTES: u64 = 64 << 30;
 /// Unless a fault limits the room.
 const FREE_BYTES: u64 = 48 << 30;
 const INODES: u64 = 4 << 20;
-const OPEN_FILES_MAX: u64 = 65_536;
 
 replace! {
     // The standard library makes every `stat` through this call.
@@ -28,6 +28,11 @@ replace! {
         }
         status(kernel::with(|kernel| {
             checked(real(directory, path, flags, mask, out))?;
+            // Linux gives the number of open files as the size of this directory.
+            if CStr::from_ptr(path) == c"/proc/self/fd" && let Some(count) = kernel.machines[kernel.machine()].open_files {
+                (*out).stx_size = count;
+                return Ok(());
+            }
             host::check_visible(as_path(CStr::from_ptr(path)))?;
             let out = &mut *out;
             if u32::from(out.stx_mode) & libc::S_IFMT == libc::S_IFDIR {

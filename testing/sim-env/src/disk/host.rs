@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{MemfdFlags, memfd_create};
 
+use crate::control::MEMORY_BYTES;
 use crate::kernel::Kernel;
 
 /// The working directory, by a name that is the same in every run.
@@ -31,7 +32,12 @@ pub(crate) fn check_visible(path: &Path) -> io::Result<()> {
 pub(crate) fn open_system_file(kernel: &Kernel, path: &Path) -> io::Result<Option<File>> {
     let machine = kernel.machine();
     let content = match path.to_str() {
-        Some("/proc/meminfo") => "MemTotal: 8388608 kB\n".to_owned(),
+        Some("/proc/meminfo") => format!("MemTotal: {} kB\n", MEMORY_BYTES >> 10),
+        Some("/proc/self/statm") => {
+            let Some(bytes) = kernel.machines[machine].resident_bytes else { return Ok(None) };
+            let pages = bytes / rustix::param::page_size() as u64;
+            format!("{pages} {pages} 0 0 0 0 0\n")
+        }
         Some("/proc/sys/kernel/random/boot_id") => {
             format!(
                 "{machine:08x}-0000-4000-8000-{:012x}\n",
