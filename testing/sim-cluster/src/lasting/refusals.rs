@@ -30,8 +30,8 @@ use crate::site::Site;
 
 const CHECK: &str = "no client stays refused";
 
-/// The key `sick`, in base 64.
-pub const ENCODED_KEY: &str = "c2ljaw==";
+/// The key `small`, in base 64. Its value is small too.
+pub const ENCODED_KEY: &str = "c21hbGw=";
 
 /// A member counts a request of this size against its memory.
 const LARGE_BYTES: usize = 256 << 10;

@@ -149,6 +149,7 @@ fn full_members(site: &Site) -> anyhow::Result<Vec<usize>> {
     Ok(full)
 }
 
+/// Large replies are refused when memory is short, so these are small.
 fn serves_reads_and_deletes(site: &Site, node: usize) -> anyhow::Result<()> {
     ensure!(refusals::is_ready(site, node), "{} is not ready", site.cluster.name(node));
     for keyspace in KEYSPACES {
