@@ -4,7 +4,9 @@ use cluster::Cluster;
 use cluster::wait::{eventually, until};
 use rustix::process::Signal;
 
-use crate::process::{Server, althing, command, failure_of, free_port, plan, serve, spawn, stdout_of};
+use crate::process::{
+    Server, althing, command, failure_of, free_port, plan, serve, spawn, stdout_of, wait_for,
+};
 
 #[test]
 fn a_dead_member_is_replaced_by_one_command_that_can_be_repeated() {
@@ -89,12 +91,10 @@ fn a_repair_is_advised_only_once_the_cluster_has_had_a_quorum() {
     let mut cluster = plan(3);
     (0..2).try_for_each(|member| cluster.spawn(member)).unwrap();
     let advice = |cluster: &Cluster| {
-        eventually(|| {
-            let said = cluster.admin().output("doctor")?;
-            anyhow::ensure!(said.contains("member is catching up"), "{said}");
-            Ok(said)
+        wait_for("a member answers doctor", || {
+            let said = cluster.admin().output("doctor").unwrap();
+            said.contains("member is catching up").then_some(said)
         })
-        .unwrap()
     };
     let said = advice(&cluster);
     assert!(
