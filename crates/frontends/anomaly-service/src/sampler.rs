@@ -40,8 +40,7 @@ struct Sampler<S> {
     started: Instant,
     sampled: Instant,
     totals: Totals,
-    /// At the previous sample: the last leader that was known, and the count of all changes.
-    leader: Option<types::NodeId>,
+    /// At the previous sample.
     all_leader_changes: u64,
     /// The count of unplanned changes at each of the latest samples.
     leader_changes: VecDeque<u64>,
@@ -60,7 +59,6 @@ impl Monitor {
             started: now,
             sampled: now,
             totals: Totals::new(),
-            leader: None,
             // The first leader that a process sees is no change.
             all_leader_changes: 1,
             leader_changes: VecDeque::new(),
@@ -88,10 +86,9 @@ impl<S: Source> Sampler<S> {
         let interval = std::mem::replace(&mut self.sampled, Instant::now()).elapsed();
         let totals = self.read_totals(&groups, default);
         let mut samples = quotients(&std::mem::replace(&mut self.totals, totals), &self.totals);
-        let (now_ms, members) = (now_ms(), host.members());
-        // Before the tick, which may find that the old leader is already back.
-        samples.push(self.leader_changes(default, &members));
+        samples.push(self.leader_changes(default));
         samples.extend(self.resources());
+        let (now_ms, members) = (now_ms(), host.members());
 
         let observer = &mut monitor.state().observer;
         observer.tick(now_ms, interval.as_millis() as u64, peer_traffic(default, &members));
@@ -141,15 +138,12 @@ impl<S: Source> Sampler<S> {
         totals
     }
 
-    fn leader_changes(&mut self, default: &node::Handle, members: &[MemberInfo]) -> Sample {
+    fn leader_changes(&mut self, default: &node::Handle) -> Sample {
         let all = default.metrics().leader_changes.get().max(self.all_leader_changes);
         let new = all - std::mem::replace(&mut self.all_leader_changes, all);
-        let old_leader = self.leader;
-        self.leader = default.leader().or(old_leader);
-        // In a rolling restart, a process's first leader can stop before any sample has seen it.
-        let mut may_have_led = members.iter().filter(|member| old_leader.is_none_or(|id| id == member.id));
         let mut state = self.monitor.state();
-        if !may_have_led.any(|member| state.observer.is_stopped(&member.name)) {
+        // A stop moves leaderships more than once: the member hands them over, and the cluster then evens them out, also after its return.
+        if !state.observer.is_settling() {
             state.unplanned_leader_changes += new;
         }
         let total = state.unplanned_leader_changes;

@@ -135,7 +135,8 @@ fn few_files(stage: &mut Stage) -> anyhow::Result<()> {
 fn restless_leaders(stage: &mut Stage) -> anyhow::Result<()> {
     let alerts = [("AlthingManyLeaderChanges", "warning")];
     stage.calm(&alerts)?;
-    stage.until_fired("`althing move-leader`, every second", &alerts, |stage| {
+    // Changes of leader in the minute after a member's start do not count.
+    stage.until_fired_within(2 * LIMIT, "`althing move-leader`, every second", &alerts, |stage| {
         let next = stage.cluster.nodes[stage.follower()?].name.clone();
         stage.althing(&["move-leader", &next])?;
         std::thread::sleep(Duration::from_secs(1));

@@ -14,7 +14,7 @@ const STARTING_SAMPLES: u32 = 60;
 const PAUSE_REPORTED_MS: u64 = 10_000;
 /// Samples for which a peer may stay away after a planned stop. That allows for a reboot, as the alert about a member that is down does.
 const PLANNED_STOP_SAMPLES: u32 = 600;
-/// Samples after a peer's return in which clients and leaderships may still move.
+/// Samples after a member's return in which clients and leaderships may still move.
 const SETTLING_SAMPLES: u32 = 60;
 
 /// The counters of the connections to one peer.
@@ -35,7 +35,7 @@ pub struct PeerTraffic {
     pub must_answer: bool,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Liveness {
     peers: BTreeMap<String, Peer>,
     /// The last pause of this process: when it ended, and its length.
@@ -59,6 +59,13 @@ struct PlannedStop {
     /// The peer's count when it announced the stop. It goes on talking for a while, which is no return.
     connections_lost: u64,
     samples_left: u32,
+}
+
+impl Default for Liveness {
+    /// A process that starts is a member that returns.
+    fn default() -> Liveness {
+        Liveness { peers: BTreeMap::new(), pause: None, settling: SETTLING_SAMPLES }
+    }
 }
 
 impl Liveness {

@@ -57,9 +57,9 @@ impl Observer {
         self.liveness.expect_stop(member);
     }
 
-    /// Whether a peer has announced its stop, and is not back or overdue.
-    pub fn is_stopped(&self, member: &str) -> bool {
-        self.liveness.stopped().any(|name| name == member)
+    /// Whether clients and leaderships are expected to move: a peer has stopped on purpose, or it or this member has just returned.
+    pub fn is_settling(&self) -> bool {
+        self.liveness.is_settling()
     }
 
     /// Is called once a second, with the time that has really passed since the last call and the traffic of every peer.
