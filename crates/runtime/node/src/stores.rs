@@ -21,7 +21,7 @@ use crate::shares::scaled_to_memory;
 use crate::staging::{self, Staged};
 use crate::state::{OpenState, State};
 use crate::sync_mode::{SyncMode, open_with_journal};
-use crate::unsynced_log::{UnsyncedLog, may_have_lost_tail};
+use crate::unsynced_log::{UnsyncedLog, count_holes, may_have_lost_tail};
 
 /// The log of a node, wherever it is.
 pub(crate) enum AnyLog {
@@ -124,9 +124,8 @@ impl Stores {
             tracing::warn!(path = %log_path.display(), "the machine went down while the log was not synced");
             reached!("a log that was not synced may have lost its tail");
             recovery.tail_damaged = true;
-            // Unsynced sectors reach the disk in any order, so holes are no sign of a faulty disk.
-            recovery.damaged = 0;
         }
+        recovery.damaged -= count_holes(&member, recovery.damaged);
         let mut staged = Staged::files(member.join(staging::DIRECTORY), keys);
         staged.clear().map_err(|source| StartError::System {
             what: "to remove what an earlier run had staged",

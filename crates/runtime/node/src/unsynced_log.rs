@@ -20,6 +20,7 @@ use crate::member_file::replace;
 use crate::shared::Shared;
 
 const MARKER: &str = "unsynced";
+const HOLES: &str = "holes";
 
 /// Decides which writes of a log skip their sync.
 pub(crate) struct UnsyncedLog {
@@ -35,6 +36,21 @@ pub(crate) fn may_have_lost_tail(member: &Path) -> bool {
         Ok(boot) => Some(boot) != os::boot_id(),
         Err(error) => error.kind() != io::ErrorKind::NotFound,
     }
+}
+
+/// How many of the log's `damaged` records a power cut explains. Unsynced sectors reach the disk in any order, so such holes are no sign
+/// of a faulty disk. They are found at every start until their segment is deleted, so the file `member/holes` keeps their number.
+pub(crate) fn count_holes(member: &Path, damaged: u64) -> u64 {
+    let path = member.join(HOLES);
+    // Without the file, holes are only reported as damage.
+    let known = fs::read_to_string(&path).ok().and_then(|text| text.parse().ok()).unwrap_or(0);
+    let holes = if may_have_lost_tail(member) { damaged } else { damaged.min(known) };
+    if holes != known
+        && let Err(error) = replace(member, &path, holes.to_string().as_bytes())
+    {
+        tracing::warn!(path = %path.display(), "cannot note the holes that a power cut has left in the log: {error}");
+    }
+    holes
 }
 
 /// Accepts the loss of the log's tail, after a repair.
@@ -84,5 +100,21 @@ impl UnsyncedLog {
             fs::File::open(&self.member)?.sync_all()?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_damage_that_was_found_after_a_power_cut_counts_as_holes() {
+        let member = tempfile::tempdir().unwrap();
+        let member = member.path();
+        assert_eq!(count_holes(member, 2), 0);
+        fs::write(member.join(MARKER), "an earlier boot").unwrap();
+        assert_eq!(count_holes(member, 5), 5);
+        forget_lost_tail(member).unwrap();
+        assert_eq!([5, 7, 0, 3].map(|damaged| count_holes(member, damaged)), [5, 5, 0, 0]);
     }
 }
