@@ -28,9 +28,13 @@ use crate::shards::Shards;
 /// so this is short.
 const KEYS_SPREAD_MAX: Duration = Duration::from_secs(2);
 
-/// The slots that reshards have taken from this member's shards, each with the time at which it learned of that. The latest are last.
+/// The slots that reshards have taken from this member's shards.
 #[derive(Default)]
-pub(crate) struct GivenSlots(Mutex<Vec<(SlotSet, Instant)>>);
+pub(crate) struct GivenSlots {
+    /// Each with the time at which this member learned of that. The latest are last.
+    slots: Mutex<Vec<(SlotSet, Instant)>>,
+    reshard_ended_at: Mutex<Option<Instant>>,
+}
 
 /// The keys of a reply that is being put together.
 #[derive(Default)]
@@ -47,6 +51,9 @@ impl GivenSlots {
             return;
         }
         let now = Instant::now();
+        if old.layout.is_moving() && !new.layout.is_moving() {
+            *lock(&self.reshard_ended_at) = Some(now);
+        }
         let mut given = SlotSet::default();
         for transfer in old.layout.map.transfers(&new.layout.map) {
             if hub.is_primary(old, transfer.source) || was_primary(hub, old, transfer.source, now) {
@@ -55,7 +62,7 @@ impl GivenSlots {
         }
         if !given.is_empty() {
             // Each slot is kept once, which bounds the list.
-            let mut all = lock(&self.0);
+            let mut all = lock(&self.slots);
             all.iter_mut().for_each(|(slots, _)| *slots = slots.without(&given));
             all.retain(|(slots, _)| !slots.is_empty());
             all.push((given, now));
@@ -64,15 +71,17 @@ impl GivenSlots {
 }
 
 /// The slots of which the client may take this member for the primary. That includes those which a reshard has taken away since the
-/// client connected. During a reshard, it also includes those of up to `before` earlier, since the client may have asked another primary
-/// first. A client that connects after a reshard gets no duplicates.
+/// client connected. If it has met a reshard, that also includes those of up to `before` earlier, since the client may have asked
+/// another primary first. A client that connects after a reshard gets no duplicates.
 pub(crate) fn covered_slots(session: &Session, before: Duration) -> SlotSet {
     let Session { hub, shards, .. } = session;
     if shards.count() == 1 {
         return SlotRange::ALL.into();
     }
     let connected = session.client.connected;
-    let before = if shards.layout.is_moving() { before } else { Duration::ZERO };
+    let has_met_reshard = shards.layout.is_moving()
+        || lock(&hub.given_slots.reshard_ended_at).is_some_and(|end| connected < end);
+    let before = if has_met_reshard { before } else { Duration::ZERO };
     let mut covered = SlotSet::default();
     let mut add = |slots: &SlotSet| slots.ranges().iter().for_each(|range| covered.insert(*range));
     for shard in 0..shards.count() {
@@ -80,7 +89,8 @@ pub(crate) fn covered_slots(session: &Session, before: Duration) -> SlotSet {
             add(&shards.layout.map.slots_of(shard));
         }
     }
-    for (slots, _) in lock(&hub.given_slots.0).iter().rev().take_while(|(_, at)| *at + before > connected) {
+    for (slots, _) in lock(&hub.given_slots.slots).iter().rev().take_while(|(_, at)| *at + before > connected)
+    {
         add(slots);
     }
     covered
