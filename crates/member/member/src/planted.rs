@@ -27,4 +27,6 @@ sim_hooks::bugs! {
     ExhaustedMemberStaysReady,
     /// When all members are short of memory, all send their clients away
     AllMembersWithdraw,
+    /// A member whose replica of an eventual keyspace has failed refuses that keyspace's clients, and says that it is ready
+    FailedRingStaysReady,
 }

@@ -138,6 +138,10 @@ impl ReplicaHandle for Store {
         }))
     }
 
+    fn refuses_clients(&self) -> bool {
+        self.0.published.borrow().core.is_rolled_back
+    }
+
     fn describe(&self, member: &mut MemberStatus) {
         let (status, options) = (self.status(), self.options());
         member.rings.push(RingStatus {

@@ -53,6 +53,11 @@ pub trait ReplicaHandle: Any + Send + Sync {
     fn free_space(&self) -> Option<BoxFuture<'static, ()>> {
         None
     }
+
+    /// Whether a supervised replica runs, but refuses every client until an operator acts.
+    fn refuses_clients(&self) -> bool {
+        false
+    }
 }
 
 /// How much a replica holds.
@@ -101,6 +106,15 @@ impl Keyspaces {
         let mut failed = self.0.running.borrow().failed.clone();
         failed.extend(self.0.supervised.borrow().values().flat_map(|model| &model.failed).cloned());
         failed
+    }
+
+    /// A keyspace whose supervised replica here has failed, or refuses clients. No member forwards the clients of such a keyspace.
+    pub fn unserved_ring(&self) -> Option<String> {
+        let supervised = self.0.supervised.borrow();
+        let failed = supervised.values().flat_map(|model| &model.failed).map(|it| &it.keyspace);
+        let running = supervised.values().flat_map(|model| &model.running);
+        let refusing = running.filter(|it| it.handle.refuses_clients()).map(|it| &it.keyspace);
+        failed.chain(refusing).next().cloned()
     }
 
     /// Replaces the list of the replicas that `model` supervises.

@@ -20,6 +20,7 @@ mod peers;
 mod progress;
 mod replicas;
 mod restart;
+mod rings;
 mod symptoms;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,6 +65,8 @@ struct State {
     needed: BTreeSet<String>,
     /// Why a `--listen` port cannot be served, by the name of its keyspace.
     unserved: BTreeMap<String, String>,
+    /// Why this member does not serve an eventual keyspace, while another does.
+    unserved_ring: Option<String>,
     of_replicas: Vec<Condition>,
     of_clock: Vec<Condition>,
     of_identity: Vec<Condition>,
@@ -87,6 +90,7 @@ struct HealthMetrics(Arc<Health>, Collectors);
 pub(crate) fn start(context: &Context, setup: &mut Setup) {
     identity::start(context);
     machine::start(&context.health);
+    rings::start(context);
     context.host.spawn(supervise("replica health", context.clone(), replicas::run));
     context.host.spawn(supervise("symptoms of services", context.clone(), symptoms::run));
     context.host.spawn(supervise("recent latencies", context.clone(), latency::run));

@@ -71,6 +71,7 @@ impl Watch {
         log_changes(&changed);
         self.was_ready |= unready.is_none();
         let unready = unready.or_else(|| self.context.health.state().unserved.values().next().cloned());
+        let unready = unready.or_else(|| self.context.health.state().unserved_ring.clone());
         let unready = unready.or_else(|| budget::withdrawal::cause().map(|shortage| shortage.cause));
         self.context.health.state().of_replicas = summarized(conditions);
         self.context.health.set_unready(unready);
