@@ -79,7 +79,7 @@ pub struct Options {
     /// Run seven members, and let three die one after the other
     #[arg(long)]
     attrition: bool,
-    /// Cause a fault that does not end; nineteen consecutive seeds have each kind
+    /// Cause a fault that does not end; twenty consecutive seeds have each kind
     #[arg(long)]
     lasting: bool,
     /// Check that a burst and a backlog cross narrow links once

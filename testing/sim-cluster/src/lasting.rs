@@ -9,6 +9,7 @@ mod checks;
 mod measured;
 mod refusals;
 mod renewals;
+mod ring;
 mod shortages;
 
 use std::fs;
@@ -70,12 +71,14 @@ pub enum Lasting {
     LargePackets,
     /// As `DamagedReplica`, in a keyspace that is on every member.
     DamagedUnplacedReplica,
+    /// The same in an eventual keyspace.
+    DamagedRing,
     /// These have steps of their own.
     Measured(Measured),
 }
 
 impl Lasting {
-    pub const ALL: [Lasting; 19] = [
+    pub const ALL: [Lasting; 20] = [
         Lasting::SlowDisk,
         Lasting::HungDisk,
         Lasting::Short(Shortage::NearlyFullDisk),
@@ -95,6 +98,7 @@ impl Lasting {
         Lasting::Short(Shortage::Memory),
         Lasting::Short(Shortage::Descriptors),
         Lasting::Short(Shortage::Quota),
+        Lasting::DamagedRing,
     ];
 
     /// Consecutive seeds take turns.
@@ -112,7 +116,10 @@ impl Lasting {
             | Lasting::LargePackets
             | Lasting::Measured(_)
             | Lasting::DamagedUnplacedReplica => 3,
-            Lasting::Short(_) | Lasting::DamagedReplica => 3 + (seed % 2) as usize,
+            // Each turn of all kinds has the other size.
+            Lasting::Short(_) | Lasting::DamagedReplica | Lasting::DamagedRing => {
+                3 + (seed / Lasting::ALL.len() as u64 % 2) as usize
+            }
         }
     }
 
@@ -122,11 +129,16 @@ impl Lasting {
             Lasting::UnequalMembers | Lasting::Measured(_) => &["placed-etcd"],
             Lasting::HungDisk => &["placed-etcd", "placed-redis", "zookeeper", "registry"],
             Lasting::DeathAndRestart => &["placed-etcd", MEMORY_ONLY],
-            Lasting::Short(Shortage::Quota) => &["placed-etcd"],
+            Lasting::Short(Shortage::Quota) | Lasting::DamagedRing => &["placed-etcd"],
             // Each protocol has its own way to send a client away.
             Lasting::Short(_) => &["placed-etcd", "zookeeper", "memcached", "eventual"],
             _ => &["placed-etcd", "placed-redis"],
         }
+    }
+
+    /// Whether it is a fault of an eventual keyspace, which exists only for as long.
+    fn has_ring(self) -> bool {
+        matches!(self, Lasting::Short(Shortage::Quota) | Lasting::DamagedRing)
     }
 
     /// Whether further services leave its checks alone, which count replicas or read the first line of `doctor`.
@@ -152,7 +164,7 @@ pub fn run(site: &mut Site, loads: &mut [Running], fault: Lasting) -> anyhow::Re
 
     let victim = match fault {
         Lasting::UnequalMembers => fill(site)?,
-        Lasting::Short(Shortage::Quota) => shortages::exceed_quota(site)?,
+        Lasting::Short(Shortage::Quota) => ring::exceed_quota(site)?,
         _ => VICTIM,
     };
     let healthy: Vec<_> = all.iter().copied().filter(|node| *node != victim).collect();
@@ -186,6 +198,9 @@ pub fn run(site: &mut Site, loads: &mut [Running], fault: Lasting) -> anyhow::Re
     if let Lasting::Short(shortage) = fault {
         shortage.spread_and_end(site)?;
     }
+    if fault.has_ring() {
+        ring::delete(site)?;
+    }
     site.is_flapping = false;
     sim_env::drop_large_packets(None);
     site.end_disk_troubles(victim);
@@ -200,6 +215,7 @@ fn begin(site: &mut Site, fault: Lasting, victim: usize) -> anyhow::Result<()> {
         Lasting::HungDisk => site.trouble_disk(victim, DiskTrouble::Hangs, FOR_GOOD),
         Lasting::Short(shortage) => shortage.begin(site, victim),
         Lasting::DamagedReplica | Lasting::DamagedUnplacedReplica => damage_replica(site, victim)?,
+        Lasting::DamagedRing => ring::damage(site, victim)?,
         Lasting::TruncatedFiles => truncate_files(site, victim)?,
         Lasting::Flapping => {
             site.is_flapping = true;
@@ -260,10 +276,15 @@ fn fill(site: &mut Site) -> anyhow::Result<usize> {
 
 fn damage_replica(site: &mut Site, node: usize) -> anyhow::Result<()> {
     site.lose_power(node, Duration::from_secs(1))?;
-    let log = newest_segment(&replica_log(site, node)?)?.context("the replica has no log")?;
-    fs::File::options().write(true).open(log)?.write_all_at(&[0xee; 8 * SECTOR], 0)?;
-    site.machine(node).sync_disk();
+    overwrite_header(site, node, &replica_log(site, node)?)?;
     site.damaged = Some(node);
+    Ok(())
+}
+
+fn overwrite_header(site: &Site, node: usize, log: &Path) -> anyhow::Result<()> {
+    let segment = newest_segment(log)?.context("the replica has no log")?;
+    fs::File::options().write(true).open(segment)?.write_all_at(&[0xee; 8 * SECTOR], 0)?;
+    site.machine(node).sync_disk();
     Ok(())
 }
 

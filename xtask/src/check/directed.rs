@@ -28,7 +28,7 @@ const RUNS: &[(Aim, &str)] = &[
     (Aim::Faults, "$sim-cluster --seeds 100 --all-services --twice"),
     (Aim::Faults, "$sim-cluster --seeds 6 --bucket"),
     (Aim::Faults, "$sim-cluster --seeds 5 --all-services --attrition"),
-    (Aim::Faults, "$sim-cluster --seeds 45 --lasting"),
+    (Aim::Faults, "$sim-cluster --seeds 60 --lasting"),
     (Aim::Faults, "$sim-cluster --seeds 30 --narrow"),
     (Aim::Faults, "$sim-cluster --seeds 24 --service hung-backends"),
     (Aim::Faults, "$sim-cluster --seeds 6 --plain --members 3 --service ordinary-day"),

@@ -21,8 +21,7 @@ use workloads::memcached::{self, Items};
 use workloads::net;
 use workloads::zookeeper::Znodes;
 
-use super::shortages::{self, Shortage};
-use super::{KEYSPACES, Lasting};
+use super::{KEYSPACES, Lasting, ring};
 use crate::attrition::until;
 use crate::child::Failure;
 use crate::journal;
@@ -153,8 +152,8 @@ fn requests(site: &Site, fault: Lasting) -> Vec<Request> {
         let lock = json!({ "name": unique_name(), "ttl_seconds": 5, "timeout_ms": 1000 });
         ("POST /althing/v1/locks/acquire".to_owned(), lock.to_string())
     }));
-    if fault == Lasting::Short(Shortage::Quota) {
-        requests.push(http("an eventual PUT", || (shortages::put_line(&unique_name()), "v".to_owned())));
+    if fault.has_ring() {
+        requests.push(http("an eventual PUT", || (ring::put_line(&unique_name()), "v".to_owned())));
     }
     if site.setup.has_service("eventual") {
         requests.push(redis("cart", "SET", "set sick 1".to_owned()));

@@ -2,19 +2,14 @@
 
 use std::net::TcpStream;
 
-use anyhow::{Context, ensure};
-use operator::Machines;
+use anyhow::ensure;
 use serde_json::json;
 use workloads::net;
 
-use super::{KEYSPACES, refusals};
+use super::{KEYSPACES, refusals, ring};
 use crate::attrition::{FOR_GOOD, pass, until};
 use crate::journal;
 use crate::site::{DiskTrouble, Site};
-
-/// An eventual keyspace with one replica of each key, so that one key takes one member beyond the quota.
-const RING: &str = "ke";
-const QUOTA_BYTES: usize = 64 << 10;
 
 /// Shares of a member's limit of memory or of open files.
 const EXHAUSTED_PERCENT: u64 = 99;
@@ -45,7 +40,7 @@ impl Shortage {
             Shortage::FullDisk => site.trouble_disk(node, DiskTrouble::Full, FOR_GOOD),
             Shortage::Memory => site.machine(node).set_resident_percent(EXHAUSTED_PERCENT),
             Shortage::Descriptors => site.machine(node).set_open_files_percent(EXHAUSTED_PERCENT),
-            // The data decides which member that is: see `exceed_quota`.
+            // The data decides which member that is: see `ring::exceed_quota`.
             Shortage::Quota => {}
         }
     }
@@ -62,7 +57,7 @@ impl Shortage {
                     all.clone().try_for_each(|node| serves_reads_and_deletes(site, node))
                 })?;
             }
-            Shortage::Quota => fill_ring(site)?,
+            Shortage::Quota => ring::fill(site)?,
             Shortage::FullDisk | Shortage::Descriptors => {}
         }
         for node in all {
@@ -81,76 +76,8 @@ pub fn crowd(site: &Site, node: usize) -> Vec<TcpStream> {
     addresses.repeat(CROWD_PER_PORT).into_iter().filter_map(|address| net::connect(address).ok()).collect()
 }
 
-/// Returns the one member that is now beyond the quota of [`RING`].
-pub fn exceed_quota(site: &mut Site) -> anyhow::Result<usize> {
-    let create = format!("keyspace create {RING} --model eventual --replicas 1 --quota {QUOTA_BYTES}");
-    site.admin().insist(&create, "already exists")?;
-    until(site, "a large key is stored", |site| put_large(site, 0))?;
-    until(site, "a member is beyond the quota", |site| {
-        full_members(site)?.first().copied().context("all have room")
-    })
-}
-
-/// The request line that adds a key to [`RING`].
-pub fn put_line(key: &str) -> String {
-    format!("PUT /althing/v1/eventual/{RING}/keys/{key}")
-}
-
-/// Once most members are beyond the quota, all refuse writes, and all accept them again after a delete.
-fn fill_ring(site: &mut Site) -> anyhow::Result<()> {
-    let all = 0..site.setup.members;
-    let mut count = 1;
-    while 2 * full_members(site)?.len() <= all.len() {
-        ensure!(count < 100, "{count} large keys have not filled most members");
-        // The write that is refused has been preceded by one that filled the last member.
-        until(site, "a further large key is stored", |site| match put_large(site, count) {
-            Err(_) if 2 * full_members(site)?.len() > all.len() => Ok(()),
-            outcome => outcome,
-        })?;
-        count += 1;
-    }
-    let answers_all = |site: &Site, is_expected: fn(u16) -> bool| {
-        let statuses = all.clone().map(|node| {
-            let line = put_line(&format!("at{}", sim_env::now().as_micros()));
-            Ok(net::request(site.cluster.addresses("default")[node], &line, "v")?.status)
-        });
-        let statuses = statuses.collect::<anyhow::Result<Vec<_>>>()?;
-        ensure!(statuses.iter().copied().all(is_expected), "the members answer {statuses:?}");
-        all.clone().try_for_each(|node| serves_reads_and_deletes(site, node))
-    };
-    until(site, "all members refuse writes to a full keyspace", |site| {
-        answers_all(site, |status| status == 507)
-    })?;
-    for key in 0..count {
-        until(site, "a key is deleted", |site| {
-            site.admin().run(&format!("del --keyspace {RING} large{key}"))
-        })?;
-    }
-    until(site, "all members accept writes again", |site| answers_all(site, |status| status < 300))?;
-    site.admin().insist(&format!("keyspace delete {RING}"), "does not exist")
-}
-
-fn put_large(site: &Site, number: usize) -> anyhow::Result<()> {
-    let line = put_line(&format!("large{number}"));
-    let answer = net::request(site.cluster.addresses("default")[0], &line, &"v".repeat(2 * QUOTA_BYTES))?;
-    ensure!(answer.status < 300, "{line}: {} {}", answer.status, answer.body);
-    Ok(())
-}
-
-fn full_members(site: &Site) -> anyhow::Result<Vec<usize>> {
-    let series = format!("althing_eventual_size_bytes{{keyspace=\"{RING}\"");
-    let mut full = Vec::new();
-    for node in 0..site.setup.members {
-        let sizes = cluster::http::samples(site.cluster.addresses("default")[node], &series)?;
-        if sizes.iter().any(|bytes| *bytes > QUOTA_BYTES as f64) {
-            full.push(node);
-        }
-    }
-    Ok(full)
-}
-
 /// Large replies are refused when memory is short, so these are small.
-fn serves_reads_and_deletes(site: &Site, node: usize) -> anyhow::Result<()> {
+pub fn serves_reads_and_deletes(site: &Site, node: usize) -> anyhow::Result<()> {
     ensure!(refusals::is_ready(site, node), "{} is not ready", site.cluster.name(node));
     for keyspace in KEYSPACES {
         let mut redis = site.cluster.redis(keyspace, node)?;
