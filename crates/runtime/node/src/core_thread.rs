@@ -468,7 +468,9 @@ impl<P: Driven> CoreThread<P> {
 
     fn on_leadership(&mut self, role: Role, epoch: Epoch) {
         self.abandon_unwanted_writes();
-        let is_expected = self.memory_log.is_some() || self.shared.has_old_disk.load(Ordering::Relaxed);
+        let is_expected = self.memory_log.is_some()
+            || self.shared.is_after_power_cut
+            || self.shared.has_old_disk.load(Ordering::Relaxed);
         if role == Role::Recovering && self.was_role != role && !is_expected {
             tracing::warn!(
                 keyspace = self.shared.keyspace,

@@ -55,6 +55,7 @@ use crate::state::{OpenState, Opener};
 use crate::stores::{AnyLog, Stores, recovered};
 use crate::sync_mode::SyncMode;
 use crate::tap::Inboxes;
+use crate::unsynced_log::may_have_lost_tail;
 use crate::views::Views;
 
 /// A running node. Dropping it stops it as a crash would; [`stop`](Node::stop) stops it cleanly.
@@ -272,6 +273,7 @@ fn launch<P: Driven>(
     }
     shared.set_version(state.version);
     shared.has_old_disk = has_old_disk.into();
+    shared.is_after_power_cut = shared.member_dir.as_deref().is_some_and(may_have_lost_tail);
     shared.incarnation = core.incarnation();
     let shared = Arc::new(shared);
     let start_files = start.map(|start| start.open(config, &shared, shared.incarnation, byzantine_max));

@@ -130,6 +130,8 @@ pub(crate) struct Shared {
     pub(crate) is_learner: AtomicBool,
     /// Whether this replica is marked as having an [old disk](crate::old_disk).
     pub(crate) has_old_disk: AtomicBool,
+    /// Whether its machine went down while it [skipped syncs](crate::unsynced_log), just before this run.
+    pub(crate) is_after_power_cut: bool,
     /// Whether it serves clients even as a learner.
     pub(crate) is_full_member: AtomicBool,
     /// What this member waits for; `None` from the moment it serves clients.
@@ -186,6 +188,7 @@ impl Shared {
             uses_journal: AtomicBool::new(false),
             is_learner: AtomicBool::new(false),
             has_old_disk: AtomicBool::new(false),
+            is_after_power_cut: false,
             incarnation: 0,
             is_full_member: AtomicBool::new(false),
             waiting: watch::channel(Some(Waiting::Leader)).0,

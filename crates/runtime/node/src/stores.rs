@@ -85,7 +85,8 @@ impl Stores {
         let Identified { identity, is_written } = identified;
         let (log_path, state_path) = (member.join("log"), member.join("state"));
         let keys = config.encryption.as_ref();
-        let options = LogOptions { starts_small: config.group.is_some(), ..options };
+        let has_unsynced_tail = may_have_lost_tail(&member);
+        let options = LogOptions { starts_small: config.group.is_some(), has_unsynced_tail, ..options };
         let ((sync_switch, (log, index)), stream) = open_with_journal(directory, options, |options| {
             // Lock the log's directory first. Its header names its owner, so another member's files are never changed.
             let disk = RealDisk::open(&log_path)?;
@@ -114,13 +115,13 @@ impl Stores {
         }
         let state_text = state_path.display().to_string();
         // The mark can outlive unsynced writes that replaced the records below it.
-        let mark = AppliedMark::read(&member).filter(|_| !may_have_lost_tail(&member));
+        let mark = AppliedMark::read(&member).filter(|_| !has_unsynced_tail);
         let intact = IntactLog::new(&log, &index, &identity, mark);
         let (state, rebuilder) = rebuild::open_state(&member, &index, intact.as_ref(), opener)?;
         let first = intact.map_or(index.first, |intact| intact.tail_start(state.applied.0));
         let mut recovery =
             log.load(index, first).map_err(|error| log_failure(error, &identity, &log_path))?;
-        if may_have_lost_tail(&member) {
+        if has_unsynced_tail {
             tracing::warn!(path = %log_path.display(), "the machine went down while the log was not synced");
             reached!("a log that was not synced may have lost its tail");
             recovery.tail_damaged = true;

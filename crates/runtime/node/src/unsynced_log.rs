@@ -5,7 +5,7 @@
 //! are skipped, and a clean stop removes it. A member that finds another boot there does not vote until a leader has repaired its log.
 //! If too few replicas vote to elect a leader, one goes on alone (`keyspaces::power_cut`). So does the only replica of a group.
 //!
-//! Votes, epochs, truncations and compactions are always synced.
+//! Votes, epochs, truncations and compactions are always synced. So the last readable meta record is the newest, whatever follows it.
 
 use std::fs;
 use std::io;

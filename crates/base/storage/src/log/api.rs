@@ -47,6 +47,8 @@ pub struct LogOptions {
     pub segment_bytes: u64,
     /// Whether a new log's file begins small and doubles, for a member with many logs that stay almost empty.
     pub starts_small: bool,
+    /// Whether the machine went down while batches of records alone were not synced. Then an unreadable end has no new meta record.
+    pub has_unsynced_tail: bool,
     /// Where the log's newest records are if its last batch has a mark. Without it, such a log is refused.
     pub journal: Option<Arc<dyn JournalSource>>,
     /// What is done more often than usual, for the simulator.
@@ -71,6 +73,7 @@ impl LogOptions {
         LogOptions {
             segment_bytes: segment_bytes.min(SEGMENT_BYTES_LIMIT),
             starts_small: false,
+            has_unsynced_tail: false,
             journal: None,
             buggify: Buggify::default(),
             #[cfg(development)]

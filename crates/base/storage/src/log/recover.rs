@@ -153,6 +153,10 @@ impl<D: Disk> Log<D> {
             (log.current, log.next_sector) = (number, repairs.next_sector);
             segment.end_sector = repairs.next_sector;
             log.faulty.extend(scrub::faults(&image, repairs.next_sector).map(|at| (number, at)));
+            if repairs.next_sector > repairs.last.end.max(HEADER_SECTORS) {
+                // The next batch will stand behind the remains of a lost one, which the scrub would take for new damage.
+                log.faulty.insert((number, repairs.next_sector));
+            }
             log.segments.insert(number, segment);
         }
         log.disk.sync_dir()?;
@@ -504,7 +508,9 @@ impl Scan {
         self.state.lose_from(low);
         self.state.tail_damaged |= low <= self.state.last.0.saturating_add(1);
         self.state.tail_damaged |= self.mark.take().is_some();
-        self.state.meta = SlotState::Damaged;
+        if !self.options.has_unsynced_tail {
+            self.state.meta = SlotState::Damaged;
+        }
         let here = u64::from(residue.end > at || image.is_cut_short());
         for _ in 0..self.lost.saturating_add(here).min(LOWS as u64) {
             self.chain.lows.rotate_right(1);

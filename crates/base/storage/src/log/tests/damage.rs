@@ -6,10 +6,12 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use types::{Rng, Slot, SlotState};
 
-use super::{Model, open_with, random_ops};
+use super::{IDENTITY, Model, open_with, random_ops};
 use crate::log::sector::SECTOR_LEN;
 use crate::log::{Entry, HEADER_SECTORS, batch, segment};
-use crate::{Disk, DiskFile, Log, LogOp, OpenLogError, ReadLogError, Recovery, SimDisk};
+use crate::{
+    Disk, DiskFile, Log, LogOp, LogOptions, OpenLogError, ReadLogError, Recovery, ScrubCursor, SimDisk,
+};
 
 const SEGMENT_BYTES: u64 = 10 << 10;
 
@@ -324,6 +326,35 @@ fn lost_records_stay_damaged_when_the_proof_of_their_sync_is_erased() {
         let found: Vec<bool> =
             recovery.records.iter().map(|record| matches!(record, SlotState::Ok(_))).collect();
         assert_eq!(found, [true, false], "slot 2 was acknowledged; opened {opened} times");
+    }
+}
+
+/// Unsynced sectors reach the disk in any order. Here only the records of the last two batches have.
+#[test]
+fn an_unsynced_tail_costs_no_meta_record_and_the_scrub_accepts_the_next_batch() {
+    let meta = Bytes::from_static(b"vote");
+    let put = |slot| LogOp::Put(Slot(slot), Bytes::from(vec![7; 900]).into());
+    for (has_unsynced_tail, expected) in [(true, SlotState::Ok(meta.clone())), (false, SlotState::Damaged)] {
+        let disk = SimDisk::default();
+        let (mut log, _) = open_with(&disk, SEGMENT_BYTES).unwrap();
+        for op in [LogOp::SetMeta(meta.clone()), put(1), put(2)] {
+            let head = log.next_sector;
+            log.append(std::slice::from_ref(&op)).unwrap();
+            log.sync().unwrap();
+            if matches!(op, LogOp::Put(..)) {
+                for description in [head, log.next_sector - 1] {
+                    disk.overwrite(&segment::name(1), description * SECTOR_LEN as u64, &[0; SECTOR_LEN]);
+                }
+            }
+        }
+        drop(log);
+
+        let options = LogOptions { has_unsynced_tail, ..LogOptions::with_segment_bytes(SEGMENT_BYTES) };
+        let (mut log, recovery) = Log::open(disk, IDENTITY, options).unwrap();
+        assert_eq!((recovery.meta, recovery.tail_damaged), (expected, true), "{:?}", recovery.report);
+        log.append(&[put(log.last().next().0)]).unwrap();
+        log.sync().unwrap();
+        assert_eq!(log.scrub(ScrubCursor::default(), u64::MAX).damage, []);
     }
 }
 
