@@ -4,24 +4,21 @@ use clap::Command;
 
 use crate::failure::Outcome;
 
-/// The headings of `althing --help`, with their commands.
+/// The headings of `althing --help`, with their commands. The stores and their operation come first.
 pub const GROUPS: &[(&str, &[&str])] = &[
-    ("Servers", &["dev", "init", "deploy", "serve", "agent", "gateway", "proxy"]),
-    ("Keys", &["put", "get", "del", "watch", "txn", "lease"]),
-    ("Locks and elections", &["lock", "locks", "elect"]),
-    ("Distributed transactions", &["tx", "saga", "resource", "subscription"]),
-    ("Services and routes", &["service", "route"]),
-    ("Monitoring", &["doctor", "work", "operations", "trace", "anomaly", "status", "alarm"]),
-    (
-        "Cluster",
-        &["members", "keyspace", "automation", "mirror", "move-leader", "upgrade", "compact", "defrag"],
-    ),
+    ("Servers", &["dev", "init", "deploy", "serve"]),
+    ("Keyspaces and keys", &["keyspace", "put", "get", "del", "watch", "txn", "lease"]),
+    ("Monitoring", &["doctor", "status", "operations", "work", "trace", "anomaly", "alarm", "bench"]),
+    ("Cluster", &["members", "automation", "mirror", "move-leader", "upgrade", "compact", "defrag"]),
     (
         "Backup and migration",
         &["snapshot", "assess", "import", "compare", "fallback", "begin-anew", "repair-quorum", "fork"],
     ),
     ("Access control", &["user", "role", "token", "auth"]),
-    ("Simulation and benchmarks", &["demo", "sim", "lab", "bench"]),
+    ("Locks and elections", &["lock", "locks", "elect"]),
+    ("Distributed transactions", &["tx", "saga", "resource", "subscription"]),
+    ("Services and routes", &["service", "route", "agent", "gateway"]),
+    ("Learning and experiments", &["demo", "lab", "sim", "proxy"]),
     ("Other", &["help", "completions", "version"]),
 ];
 
