@@ -3,6 +3,7 @@
 //   #protocol=raft&seed=1&faults=at+2s+for+1s+crash+n1&versus=zab&t=2.5&span=1
 //   #guide=election&step=3
 //   #file
+//   #opened=run.jsonl
 
 import { GUIDES, type Guide } from "./guides";
 import { LAYERS, type Layer, type Position } from "./model/run";
@@ -20,8 +21,10 @@ export interface Simulation {
 export type Source =
   | ({ kind: "simulation" } & Simulation)
   | { kind: "guide"; guide: Guide; step: number }
-  /** Without a file, the one that `althing lab` was started with. */
-  | { kind: "file"; file?: File };
+  /** The trace that `althing lab` was started with. */
+  | { kind: "file" }
+  /** A file that was opened in the page. An address keeps only its name. */
+  | { kind: "opened"; name: string; file?: File };
 
 export interface View {
   position: Position;
@@ -42,8 +45,8 @@ const VIEW_KEYS = ["t", "event", "pane", "span", "hide"];
 const HIDDEN_AT_FIRST: Layer[] = ["disk"];
 export const START: View = { position: { time: 0 }, pane: 0, span: undefined, hidden: HIDDEN_AT_FIRST };
 
-/** Throws an error that says what is wrong. */
-export function parseAddress(fragment: string): Address {
+/** Throws an error that says what is wrong. An address that names nothing shows the server's file if it has one, or else the first guide. */
+export function parseAddress(fragment: string, hasFile: boolean): Address {
   if (fragment.length > CHARACTERS_MAX) {
     throw new Error("the address is larger than the limit of 64 KiB");
   }
@@ -55,7 +58,8 @@ export function parseAddress(fragment: string): Address {
     }
     values.set(key, value);
   }
-  const source = parseSource(Object.fromEntries(entries.filter(([key]) => !VIEW_KEYS.includes(key))));
+  const named = entries.filter(([key]) => !VIEW_KEYS.includes(key));
+  const source = parseSource(named.length === 0 && hasFile ? { file: "" } : Object.fromEntries(named));
   return { source, view: parseView(values, source.kind === "guide" ? viewOfStep(source.guide, source.step) : START) };
 }
 
@@ -112,6 +116,10 @@ function parseSource(keys: Flags): Source {
     rejectOthers(names, "file");
     return { kind: "file" };
   }
+  if (keys.opened !== undefined) {
+    rejectOthers(names, "opened");
+    return { kind: "opened", name: keys.opened };
+  }
   const { versus, ...flags } = keys;
   return { kind: "simulation", flags: { protocol: "raft", seed: "1", ...flags }, versus: versus || undefined };
 }
@@ -167,6 +175,8 @@ function sourceEntries(source: Source): [string, string][] {
   switch (source.kind) {
     case "file":
       return [["file", ""]];
+    case "opened":
+      return [["opened", source.name]];
     case "guide":
       return Object.entries({ guide: source.guide.name, step: String(source.step + 1) });
     case "simulation":

@@ -1,6 +1,7 @@
 // Carries the flags of a run over to another protocol.
 
 import type { Flags } from "./address";
+import { kindOf, REQUEST_KINDS } from "./model/schedule";
 import type { Protocol } from "./server";
 
 const COMMON = ["seed", "nodes", "faults"];
@@ -11,11 +12,20 @@ const READABLE: Flags = { baseline: "", clients: "1" };
 export function flagsFor(protocol: Protocol, flags: Flags, protocols: Protocol[]): Flags {
   const previous = protocols.find(({ name }) => name === flags.protocol);
   const isSameKind = previous?.flags.join() === protocol.flags.join();
-  const wanted = Object.entries(isSameKind ? flags : { ...flags, ...READABLE });
+  const wanted = Object.entries({ ...withScheduleFor(protocol, flags), ...(!isSameKind && READABLE) });
   const kept = wanted.filter(([name]) => COMMON.includes(name) || protocol.flags.includes(name));
   const nodes: Flags = Number(flags.nodes) > protocol.nodesMax ? { nodes: String(protocol.nodesMax) } : {};
   const result: Flags = { protocol: protocol.name, ...Object.fromEntries(kept), ...nodes };
   return "scripted" in result ? scripted(result) : result;
+}
+
+/** Leaves out the statements that `protocol` lacks. If no request is left of a script, random clients take its place. */
+function withScheduleFor({ lacks }: Protocol, flags: Flags): Flags {
+  const statements = flags.faults?.split(";");
+  const kept = statements?.filter((statement) => !lacks.includes(kindOf(statement)));
+  const hasRequests = (list: string[] = []) => list.some((statement) => REQUEST_KINDS.includes(kindOf(statement)));
+  const result = withFlag(flags, "faults", kept?.join(";"));
+  return hasRequests(statements) && !hasRequests(kept) ? withFlag(result, "scripted", undefined) : result;
 }
 
 /** Turns the random clients off, so that only the schedule makes requests. */

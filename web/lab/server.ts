@@ -9,17 +9,25 @@ export interface Protocol {
   nodesMax: number;
   /** The flags that it takes besides the common ones. */
   flags: string[];
-  /** The requests that its schedules can make, such as `write`. */
-  requests: string[];
-  canForceTimeouts: boolean;
+  /** The kinds of statement that its schedules cannot have, such as `write` or `timeout`. */
+  lacks: string[];
   knownFlaw: string | null;
 }
+
+export interface Catalog {
+  protocols: Protocol[];
+  /** The name of the trace that the server was started with. */
+  file: string | null;
+}
+
+/** The server does not answer, so the same request may succeed later. */
+export class ServerDownError extends Error {}
 
 const FILE_BYTES_MAX = 64 << 20;
 const NEWLINE = 10;
 
-export async function fetchProtocols(): Promise<Protocol[]> {
-  return JSON.parse(decode(await post("protocols"))) as Protocol[];
+export async function fetchCatalog(): Promise<Catalog> {
+  return JSON.parse(decode(await post("catalog"))) as Catalog;
 }
 
 export async function simulate(flags: Flags, signal: AbortSignal): Promise<Run> {
@@ -45,7 +53,7 @@ async function readRun(trace: Uint8Array<ArrayBuffer>, about?: About): Promise<R
 
 async function post(route: string, body?: BodyInit, signal?: AbortSignal): Promise<Uint8Array<ArrayBuffer>> {
   const response = await fetch(`api/${route}`, { method: "POST", body, signal }).catch(() => {
-    throw new Error("the lab's server does not answer: start it again with `althing lab`");
+    throw new ServerDownError("the lab's server does not answer: start it again with `althing lab`");
   });
   if (!response.ok) {
     throw new Error(await response.text());

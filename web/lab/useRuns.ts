@@ -4,7 +4,7 @@ import { useEffect, useState } from "preact/hooks";
 import { simulationOf, type Simulation, type Source } from "./address";
 import { flagsFor } from "./flags";
 import type { Run } from "./model/run";
-import { openTrace, simulate, type Protocol } from "./server";
+import { openTrace, ServerDownError, simulate, type Protocol } from "./server";
 
 export interface Runs {
   runs: Run[];
@@ -13,27 +13,39 @@ export interface Runs {
   isLoading: boolean;
 }
 
-type Loaded = Omit<Runs, "isLoading">;
+type Loaded = Omit<Runs, "isLoading"> & { isServerDown?: boolean };
+
+const RETRY_DELAY_MS = 1000;
 
 export function useRuns(source: Source, protocols: Protocol[]): Runs {
   const simulation = simulationOf(source);
-  const file = source.kind === "file" ? source.file : undefined;
-  const key = simulation ? JSON.stringify([simulation.flags, simulation.versus]) : (file ?? "file");
+  const key = simulation ? JSON.stringify([simulation.flags, simulation.versus]) : source;
   const [loaded, setLoaded] = useState<Loaded & { key?: unknown }>({ runs: [], error: undefined });
   useEffect(() => {
     const abort = new AbortController();
-    void load(simulation, file, protocols, abort.signal).then((result) => {
-      if (!abort.signal.aborted) {
-        setLoaded({ ...result, key });
+    const attempt = async () => {
+      const result = await load(source, protocols, abort.signal);
+      if (abort.signal.aborted) {
+        return;
       }
-    });
+      setLoaded({ ...result, key });
+      if (result.isServerDown) {
+        setTimeout(() => void attempt(), RETRY_DELAY_MS);
+      }
+    };
+    void attempt();
     return () => abort.abort();
   }, [key]);
   const isLoading = loaded.key !== key;
   return { runs: loaded.runs, error: isLoading ? undefined : loaded.error, isLoading };
 }
 
-async function load(simulation: Simulation | undefined, file: File | undefined, protocols: Protocol[], signal: AbortSignal): Promise<Loaded> {
+async function load(source: Source, protocols: Protocol[], signal: AbortSignal): Promise<Loaded> {
+  if (source.kind === "opened" && !source.file) {
+    return { runs: [], error: `this address does not contain the trace \`${source.name}\`: open the file again` };
+  }
+  const simulation = simulationOf(source);
+  const file = source.kind === "opened" ? source.file : undefined;
   const runs: Run[] = [];
   try {
     const first = await (simulation ? simulate(simulation.flags, signal) : openTrace(file, signal));
@@ -45,7 +57,7 @@ async function load(simulation: Simulation | undefined, file: File | undefined, 
   } catch (error) {
     const subject = runs.length > 0 ? simulation?.versus?.slice(0, 40) : file?.name;
     const reason = error instanceof Error ? error.message : String(error);
-    return { runs, error: subject ? `${subject}: ${reason}` : reason };
+    return { runs, error: subject ? `${subject}: ${reason}` : reason, isServerDown: error instanceof ServerDownError };
   }
 }
 

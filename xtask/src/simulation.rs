@@ -31,7 +31,7 @@ const SEEDS_PER_NARROW_SEED: u64 = 75;
 /// Seeds of each protocol whose traces are compared between two builds.
 const COMPARED_SEEDS: &str = "4";
 
-/// What the simulator runs besides consensus. The classic forms of 2PC and 3PC are left out: they are there to fail.
+/// What the simulator runs besides consensus. `2pc-classic`, `3pc-classic` and `locks-unfenced` are left out: they are there to fail.
 pub const ALGORITHMS: &[&str] = &[
     "2pc",
     "3pc",

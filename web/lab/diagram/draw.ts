@@ -7,7 +7,7 @@ import { between, countWhile } from "../model/search";
 import { causesOf, type TraceEvent } from "../model/trace";
 import { drawAxis, drawBandLabels, drawFaults, drawLaneNames, drawLanes } from "./backdrop";
 import { drawMarks } from "./marks";
-import type { Pen, TextStyle } from "./pen";
+import type { Color, Pen, TextStyle } from "./pen";
 import { AXIS, GUTTER, pointOf, type Arrow, type Point, type Scene } from "./scene";
 
 /** How many causes of the selected event are shown, here and in the inspector. */
@@ -63,19 +63,24 @@ function drawArrows(pen: Pen, arrows: Arrow[]): void {
     const isBackground = message.layer === "background";
     const alpha = (isBackground ? 0.4 : 0.85) * (isDetailed ? 1 : 0.65);
     const width = isDetailed && !isBackground ? 1.25 : 1;
-    pen.line(start, end, message.layer, { width, alpha, dash: message.isLost && isDetailed ? [3, 3] : [] });
+    const color = colorOf(message);
+    pen.line(start, end, color, { width, alpha, dash: message.isLost && isDetailed ? [3, 3] : [] });
     if (message.isLost) {
       pen.cross(end, isDetailed ? 3 : 2, "bad", isDetailed ? 1.4 : 1);
     } else if (isDetailed && start.y !== end.y) {
-      pen.arrowhead(start, end, 7, message.layer, alpha);
+      pen.arrowhead(start, end, 7, color, alpha);
     }
   }
+}
+
+function colorOf({ layer, isRefusal }: Message): Color {
+  return isRefusal ? "bad" : layer;
 }
 
 interface ArrowName extends Point {
   text: string;
   width: number;
-  layer: Message["layer"];
+  color: Color;
   isFocused: boolean;
 }
 
@@ -97,15 +102,15 @@ function placeArrowNames(pen: Pen, { arrows = [], laneHeight }: Scene, focused: 
       return other.text === text ? gap < 30 : gap < 4 && Math.abs(other.y - at.y) < NAME_HEIGHT;
     });
     if (!isCrowded && at.x - width / 2 > GUTTER) {
-      placed.push({ ...at, text, width, layer: message.layer, isFocused });
+      placed.push({ ...at, text, width, color: colorOf(message), isFocused });
     }
   }
   return placed;
 }
 
-function drawArrowName(pen: Pen, { x, y, text, width, layer, isFocused }: ArrowName): void {
+function drawArrowName(pen: Pen, { x, y, text, width, color, isFocused }: ArrowName): void {
   pen.box(x - width / 2, y - NAME_HEIGHT / 2, width, NAME_HEIGHT, isFocused ? "focus" : "surface", isFocused ? 1 : 0.88, 4);
-  pen.text(text, { x, y }, isFocused ? "text" : layer, nameStyle(isFocused));
+  pen.text(text, { x, y }, isFocused ? "text" : color, nameStyle(isFocused));
 }
 
 function nameStyle(isFocused: boolean): TextStyle {

@@ -14,6 +14,11 @@ const FALLBACK_DURATION = 10 * SECOND;
 /** Longer than an election timeout or a lease. */
 const PAUSE_DURATION = 2 * SECOND;
 const LOCK_DURATION = 3 * SECOND;
+/** The simulator does not end a crash of this length when its fault phase ends. */
+const PERMANENT = 3600 * SECOND;
+/** Several times what a backend needs for a request, and below the gateway's timeout. */
+const SLOWDOWN = "400ms";
+const WEIGHTS = [1, 3];
 
 /** For each request that a protocol may take: its buttons, each with the statement's parameters and duration. */
 const REQUEST_BUTTONS = new Map<string, [label: string, parameters: string, duration: number][]>([
@@ -40,9 +45,18 @@ export function activeCuts({ run, time, cursor }: Moment): Cut[] {
   return run.cuts.filter((cut) => cut.event.index < cursor && time < cut.end);
 }
 
+/** The only coordinator of a textbook protocol stays down until it is restarted by hand. Its return would hide the flaw. */
 export function crash(moment: Moment, chosen: Lane[]): string[] | undefined {
   const running = chosen.filter((lane) => !lane.isByzantine && !isDown(moment, lane));
-  return adding(moment, running.map((lane) => `crash ${lane.member}`));
+  const isPermanent = moment.run.header.protocol.endsWith("-classic") && withRole(moment, running, "coordinator").length > 0;
+  return adding(moment, running.map((lane) => `crash ${lane.member}`), isPermanent ? PERMANENT : Infinity);
+}
+
+/** What can be done to the chosen backends of a balancer, by the label of its button. */
+export function backendChanges(moment: Moment, chosen: Lane[]): Record<string, string[] | undefined> {
+  const backends = withRole(moment, active(moment, chosen), "backend").map(({ member }) => member);
+  const weighings = WEIGHTS.map((weight) => [`Weight ${weight}`, adding(moment, backends.map((name) => `operator ${name} do=weight-${weight}`), 0)] as const);
+  return { "Slow down": adding(moment, backends.map((name) => `slowcpu ${name} extra=${SLOWDOWN}`)), ...Object.fromEntries(weighings) };
 }
 
 export function pause(moment: Moment, chosen: Lane[]): string[] | undefined {
@@ -54,10 +68,11 @@ export function timeOut(moment: Moment, chosen: Lane[]): string[] | undefined {
   return adding(moment, active(moment, chosen).map((lane) => `timeout ${lane.member}`), 0);
 }
 
-/** A client's request to each chosen node, by the label of its button. `kinds` are the requests that the protocol takes. */
-export function requests(moment: Moment, chosen: Lane[], kinds: string[]): Record<string, string[] | undefined> {
-  const buttons = kinds.flatMap((kind) =>
-    (REQUEST_BUTTONS.get(kind) ?? []).map(([label, parameters, duration]) => {
+/** A client's request to each chosen node, by the label of its button. `lacks` are the statements that the protocol does not take. */
+export function requests(moment: Moment, chosen: Lane[], lacks: string[]): Record<string, string[] | undefined> {
+  const taken = [...REQUEST_BUTTONS].filter(([kind]) => !lacks.includes(kind));
+  const buttons = taken.flatMap(([kind, variants]) =>
+    variants.map(([label, parameters, duration]) => {
       const statements = active(moment, chosen).map((lane) => `${kind} ${lane.member}${parameters}`);
       return [label, adding(moment, statements, duration)] as const;
     }),
@@ -103,6 +118,10 @@ function active({ run, cursor }: Moment, chosen: Lane[]): Lane[] {
   return chosen.filter((lane) => !lane.isByzantine && stateAt(run.histories.get(lane.id), cursor).status === "up");
 }
 
+function withRole({ run, cursor }: Moment, lanes: Lane[], role: string): Lane[] {
+  return lanes.filter((lane) => stateAt(run.histories.get(lane.id), cursor).role === role);
+}
+
 function isDown({ run, cursor }: Moment, lane: Lane): boolean {
   return stateAt(run.histories.get(lane.id), cursor).status === "down";
 }
@@ -126,7 +145,8 @@ function adding(moment: Moment, faults: string[], duration = Infinity): string[]
     return undefined;
   }
   const start = nextMoment(time);
-  const end = Math.min(start + duration, Number.isFinite(run.faultPhaseEnd) ? run.faultPhaseEnd : start + FALLBACK_DURATION);
+  const phaseEnd = Number.isFinite(run.faultPhaseEnd) ? run.faultPhaseEnd : start + FALLBACK_DURATION;
+  const end = duration === PERMANENT ? start + duration : Math.min(start + duration, phaseEnd);
   return faults.reduce((schedule, text) => withFault(schedule, start, end, text), run.about.schedule);
 }
 

@@ -29,6 +29,8 @@ export interface LockState {
   /** The holder first. */
   entries: LockEntry[];
   accepted: TraceEvent | undefined;
+  /** The later holder's write that the accepted one has replaced, in a store that checks no fence. */
+  overwritten: TraceEvent | undefined;
   /** The last write that was refused. */
   refused: TraceEvent | undefined;
 }
@@ -76,5 +78,7 @@ export function lockAt({ queues, renewals, writes }: LockHistory, moment: { time
     return typeof node === "string" && typeof kind === "string" && isCount(fence) ? { node: nodeId(node), kind, fence, left } : [];
   });
   const past = writes.slice(0, countWhile(writes, ({ index }) => index < moment.cursor));
-  return { entries, accepted: past.findLast(({ name }) => name === "written"), refused: past.findLast(({ name }) => name === "fenced") };
+  const [accepted, previous] = past.filter(({ name }) => name === "written").reverse();
+  const isStale = accepted && previous && Number(field(accepted, "fence")) < Number(field(previous, "fence"));
+  return { entries, accepted, overwritten: isStale ? previous : undefined, refused: past.findLast(({ name }) => name === "fenced") };
 }

@@ -3,7 +3,7 @@
 import { countWhile } from "./search";
 import { messageName } from "./terms";
 import { MILLISECOND } from "./time";
-import { field, type Trace, type TraceEvent } from "./trace";
+import { eventWithId, field, type Trace, type TraceEvent } from "./trace";
 
 export const MESSAGE_LAYERS = ["election", "request", "reply", "background"] as const;
 export type MessageLayer = (typeof MESSAGE_LAYERS)[number];
@@ -16,6 +16,8 @@ export interface Message {
   /** Its first delivery, or its loss. Missing if the trace ends first. */
   outcome: TraceEvent | undefined;
   isLost: boolean;
+  /** Whether it refuses a vote, or a leader whose epoch is too low. */
+  isRefusal: boolean;
   /** When it arrives, or would have. */
   end: number;
 }
@@ -32,7 +34,7 @@ export interface Messages {
 /** A type that matches nothing here is a request. */
 const LAYER_OF_TYPE: [MessageLayer, RegExp][] = [
   ["background", /^(Heartbeat|Status$|Tip$|GetBlocks$|Exchange)/],
-  ["election", /^(RequestVote|Vote( |$)|Canvass|Support|Promise|TimeoutNow|Query|(Get|New)?State$|Propose|Inquire)|View|Epoch/],
+  ["election", /^(RequestVote|Vote([ :]|$)|Canvass|Support|Promise|TimeoutNow|Query|(Get|New)?State$|Propose|Inquire)|View|Epoch/],
   ["reply", /^(Appended|Accepted|Rejected|Vote\(|Done|PreCommitted|N?[Aa]ck$|ReadAnswer|Fetched|ChunkAck|Renewed|Response$|Success$|Failure$)/],
 ];
 
@@ -52,11 +54,13 @@ export function pairMessages({ header, events }: Trace): Messages {
     }
     const known = byNumber.get(event.message);
     if (event.kind === "send") {
-      const type = typeOf(event);
+      const isOutbid = refusesEpoch(event, events, byNumber);
+      const isVoteRefused = event.name === "Vote" && field(event, "text").includes(" granted: false");
+      const type = isOutbid ? "Rejected" : typeOf(event) + (isVoteRefused ? ": no" : "");
       const layer = layers.get(type) ?? layerOf(type, header.protocol);
       layers.set(type, layer);
       const name = messageName(header.protocol, type, field(event, "text"));
-      const message = { type: name, layer, send: event, outcome: undefined, isLost: false, end: event.time };
+      const message = { type: name, layer, send: event, outcome: undefined, isLost: false, isRefusal: isOutbid || isVoteRefused, end: event.time };
       all.push(message);
       byNumber.set(event.message, message);
     } else if (known && isOutcomeOf(event, known)) {
@@ -82,6 +86,20 @@ export function messagesBetween({ all, latestEnd }: Messages, from: number, to: 
   const first = countWhile(latestEnd, (end) => end < from);
   const end = countWhile(all, (message) => message.send.time <= to);
   return all.slice(first, end).filter((message) => message.end >= from);
+}
+
+/** The message on whose arrival this one was sent. */
+export function questionOf(send: TraceEvent, events: TraceEvent[], byNumber: Map<number, Message>): Message | undefined {
+  const cause = eventWithId(events, send.cause);
+  return cause?.kind === "deliver" ? byNumber.get(cause.message ?? -1) : undefined;
+}
+
+/** A node refuses an old epoch with the message that otherwise answers a heartbeat, and names its own epoch in it. */
+function refusesEpoch(send: TraceEvent, events: TraceEvent[], byNumber: Map<number, Message>): boolean {
+  const own = /^\(HeartbeatAck \{ epoch: (\S+),/.exec(field(send, "text"))?.[1];
+  const question = own === undefined ? undefined : questionOf(send, events, byNumber);
+  const asked = question && /\b(?:epoch|ballot): (\S+),/.exec(field(question.send, "text"))?.[1];
+  return asked !== undefined && asked !== own;
 }
 
 /** A duplicated message counts as delivered if any copy is. */

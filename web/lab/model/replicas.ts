@@ -2,7 +2,7 @@
 
 import type { Moment } from "./interventions";
 import type { Lane } from "./lanes";
-import { observedBy } from "./observations";
+import { asList, observedBy } from "./observations";
 import type { Run } from "./run";
 import { field } from "./trace";
 
@@ -17,10 +17,18 @@ export interface Leaf {
   differs: boolean;
 }
 
+export interface Sibling {
+  value: string;
+  vector: string;
+  /** The vector that the client had seen when it wrote the value. */
+  context: string;
+}
+
 export interface Replica {
   /** Of `cart`. */
   values: string[];
   vector: string;
+  siblings: Sibling[];
   /** One for each of `HASHED_KEYS`. */
   leaves: Leaf[];
 }
@@ -44,8 +52,8 @@ export function replicasAt(moment: Moment): Map<Lane, Replica> {
   return new Map(
     states.map(({ lane, state, hashes }) => {
       const values = state ? field(state, "values").split(" ").filter(Boolean) : [];
-      const vector = pairsOf(state?.body.vector).map((pair) => pair.join(":")).join(" ");
-      return [lane, { values, vector, leaves: HASHED_KEYS.map((key) => ({ key, hash: hashes.get(key) ?? "", differs: differing.includes(key) })) }];
+      const leaves = HASHED_KEYS.map((key) => ({ key, hash: hashes.get(key) ?? "", differs: differing.includes(key) }));
+      return [lane, { values, vector: vectorText(state?.body.vector), siblings: siblingsOf(state?.body.siblings), leaves }];
     }),
   );
 }
@@ -53,6 +61,16 @@ export function replicasAt(moment: Moment): Map<Lane, Replica> {
 /** As in `anti-entropy`, the hash of a range is the XOR of those below it. */
 export function rootHash(leaves: Leaf[]): string {
   return leaves.reduce((root, { hash }) => root ^ parseInt(hash || "0", 16), 0).toString(16).padStart(4, "0");
+}
+
+function siblingsOf(list: unknown): Sibling[] {
+  return asList(list).map(asList).flatMap(([value, vector, context]) =>
+    typeof value === "string" ? { value, vector: vectorText(vector), context: vectorText(context) } : [],
+  );
+}
+
+function vectorText(vector: unknown): string {
+  return pairsOf(vector).map((pair) => pair.join(":")).join(" ");
 }
 
 function pairsOf(value: unknown): [string, string][] {

@@ -7,6 +7,7 @@ import { findLanes, type Lane } from "./lanes";
 import { findLock, type LockHistory } from "./locks";
 import { MESSAGE_LAYERS, pairMessages, type Messages } from "./messages";
 import { indexObservations, type Observed } from "./observations";
+import { findRefusals, type Refusals } from "./refusals";
 import { findOperations, findRequests, findStaleReads, type Operation } from "./requests";
 import { findRounds, type Round } from "./rounds";
 import { faultsOf, statementsOf, type Fault } from "./schedule";
@@ -36,6 +37,7 @@ export interface Run extends Trace {
   observed: Map<string, Observed>;
   records: Map<string, TraceEvent[]>;
   messages: Messages;
+  refusals: Refusals;
   operations: Operation[];
   /** The operations and transactions that the schedule has asked for. */
   requests: Operation[];
@@ -83,8 +85,10 @@ export function buildRun(trace: Trace, sha256: string, about?: About): Run {
     faults: faultsOf(about?.schedule ?? statementsOf(typeof recorded === "string" ? recorded : "")),
     faultPhaseEnd: findFaultPhaseEnd(trace) ?? Infinity,
   };
+  const refusals = findRefusals({ ...derived, observed });
   return {
     ...derived,
+    refusals,
     about,
     sha256,
     end,
@@ -98,7 +102,7 @@ export function buildRun(trace: Trace, sha256: string, about?: About): Run {
     rounds: findRounds(trace),
     outcomes: events.filter(isOutcome),
     blocks: findBlocks(events),
-    notes: findNotes(events, staleReads),
+    notes: findNotes(events, staleReads, refusals),
     violation: events.find((event) => event.kind === "violation"),
   };
 }

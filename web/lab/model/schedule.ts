@@ -13,6 +13,8 @@ export interface Fault {
   target: string;
 }
 
+export const REQUEST_KINDS = ["write", "read", "lock", "saga"];
+
 const TIMED = /^at ([\d.]+)ms for ([\d.]+)ms ((\S+) (\S+).*)$/;
 
 export function faultsOf(statements: string[]): Fault[] {
@@ -26,7 +28,18 @@ export function faultsOf(statements: string[]): Fault[] {
   });
 }
 
-/** The statements of a schedule as a person typed it, or as a trace's header has it. */
+/** Such as `crash` or `net`, in any spelling of the statement. */
+export function kindOf(statement: string): string {
+  const words = statement.trim().split(/\s+/);
+  return words[words[0] === "at" ? 4 : 0] ?? "";
+}
+
+/** The lines that a person typed, comments included, so that an error's line number fits. In an address, a semicolon would end the line. */
+export function typedLines(text: string): string[] {
+  return text.trimEnd().split("\n").map((line) => line.replace(/#.*/, (comment) => comment.replaceAll(";", ",")));
+}
+
+/** The statements of a schedule as a trace's header has it. */
 export function statementsOf(text: string): string[] {
   const lines = text.split("\n").map((line) => line.replace(/#.*/, "").trim());
   return lines.filter((line) => line !== "");

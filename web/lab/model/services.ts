@@ -24,6 +24,10 @@ export function wordingOf(event: TraceEvent, peer: string): Wording | undefined 
       return ofSaga(event);
     case "x.step":
       return ofStep(event);
+    case "x.weight": {
+      const weight = `weight ${field(event, "weight")}`;
+      return { text: `gets the ${weight}`, caption: weight, tone: "plain", detail: weight };
+    }
     case "x.pool":
       return event.name === "added"
         ? { text: `starts to use ${peer}`, caption: `adds ${peer}`, tone: "good" }

@@ -141,7 +141,7 @@ class Tracker {
     switch (event.kind) {
       case "spawn":
       case "restart":
-        return { status: "up", role: this.initialRole, epoch: "", ...(this.protocol === "locks" && { detail: "" }), ...this.forgetDoubts() };
+        return { status: "up", role: this.initialRole, epoch: "", ...(this.protocol.startsWith("locks") && { detail: "" }), ...this.forgetDoubts() };
       case "crash":
         this.unsynced = [];
         return { status: "down" };
@@ -152,7 +152,7 @@ class Tracker {
       case "role":
         return { role: event.name, epoch: field(event, "epoch") };
       case "apply":
-        return this.protocol === "locks" ? undefined : { detail: `applied ${field(event, "upto")}` };
+        return this.protocol.startsWith("locks") ? undefined : { detail: `applied ${field(event, "upto")}` };
       case "state":
         if (event.peer === undefined) {
           return tipChange(event);
@@ -166,6 +166,8 @@ class Tracker {
           this.unsynced.push(event);
         }
         return undefined;
+      case "drop":
+        return event.name === "Inquire" ? this.blockedChange(event) : undefined;
       case "disk_done":
         return this.transactionChange();
       default: {
@@ -194,6 +196,11 @@ class Tracker {
     const isSuspicion = [...this.doubts.values()].every((doubt) => doubt === "suspect");
     const detail = withRest(`${labelOf(this.lanes, first[0])} ${first[1]}`, this.doubts.size - 1);
     return { detail, detailTone: isSuspicion ? "waiting" : "bad" };
+  }
+
+  /** A participant that has voted may not decide alone, and its question about the outcome has reached nobody. */
+  private blockedChange({ operation = 0 }: TraceEvent): Partial<NodeState> | undefined {
+    return this.prepared.has(operation) ? { detail: withRest(`T${operation} blocked`, this.prepared.size - 1), detailTone: "bad" } : undefined;
   }
 
   private transactionChange(): Partial<NodeState> | undefined {

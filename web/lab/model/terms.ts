@@ -20,7 +20,7 @@ interface Terms {
   timers?: Record<string, string>;
 }
 
-const TERMS = new Map<string, Terms>(Object.entries({ ...terms, redis: terms.raft, locks: terms.raft, zookeeper: terms.zab }));
+const TERMS = new Map<string, Terms>(Object.entries({ ...terms, redis: terms.raft, locks: terms.raft, "locks-unfenced": terms.raft, zookeeper: terms.zab }));
 
 /** Such as `term 2`. Empty if there is no epoch. */
 export function epochText(protocol: string, epoch: string): string {

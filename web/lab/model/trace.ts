@@ -48,7 +48,7 @@ interface Line {
 
 /** Parsing lets the browser draw after this many lines. */
 const LINES_PER_TASK = 10_000;
-const OBSERVATION_KINDS = ["x.log", "x.timers", "x.replica", "x.queue", "x.lease", "x.round"];
+const OBSERVATION_KINDS = ["x.log", "x.timers", "x.replica", "x.lease", "x.round"];
 const NO_BODY = {};
 
 export async function parseTrace(text: string): Promise<Trace> {
@@ -58,12 +58,17 @@ export async function parseTrace(text: string): Promise<Trace> {
   const observations: TraceEvent[] = [];
   for (const line of lines.filter((line) => line.trim() !== "")) {
     const event = parseEvent(line, events.length);
-    (OBSERVATION_KINDS.includes(event.kind) ? observations : events).push(event);
+    (isObservation(event) ? observations : events).push(event);
     if ((events.length + observations.length) % LINES_PER_TASK === 0) {
       await new Promise((resolve) => setTimeout(resolve));
     }
   }
   return { header: { ...header, nodes: header.nodes.map(nodeId) }, events, observations };
+}
+
+/** The scenario `queue` calls its events `x.queue` too. Only the queue of a lock lists entries. */
+function isObservation({ kind, body }: TraceEvent): boolean {
+  return OBSERVATION_KINDS.includes(kind) || (kind === "x.queue" && "entries" in body);
 }
 
 function parseEvent(line: string, index: number): TraceEvent {

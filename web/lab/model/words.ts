@@ -2,7 +2,9 @@
 
 import { labelOf, type Lane } from "./lanes";
 import type { Messages } from "./messages";
+import type { Refusals } from "./refusals";
 import { isSuccess } from "./requests";
+import { kindOf, REQUEST_KINDS } from "./schedule";
 import { wordingOf } from "./services";
 import type { Tone } from "./states";
 import { roleAction } from "./terms";
@@ -19,6 +21,7 @@ interface Context {
   header: Header;
   lanes: Map<string, Lane>;
   messages: Messages;
+  refusals: Refusals;
   staleReads: Set<TraceEvent>;
 }
 
@@ -104,6 +107,9 @@ export function describeFault(text: string): string {
   if (kind === "drop") {
     return `One message ${target.replace(">", " → ")} is dropped`;
   }
+  if (kind === "operator") {
+    return `The operator sets ${text.split("do=")[1]?.replace("-", " ")} for ${target}`;
+  }
   if (kind === "member") {
     return `The operator asks to ${text.split("do=")[1]} ${target}`;
   }
@@ -129,19 +135,21 @@ export function answerText(result: TraceEvent, staleReads: Set<TraceEvent>): str
 }
 
 export function isRequest(statement: string): boolean {
-  return /^(write|read|lock|saga) /.test(statement);
+  return REQUEST_KINDS.includes(kindOf(statement));
 }
 
-function describeMessage(event: TraceEvent, { lanes, messages }: Context): string {
+function describeMessage(event: TraceEvent, { lanes, messages, refusals }: Context): string {
   const message = messages.byNumber.get(event.message ?? -1);
   const type = message?.type ?? (event.name || "a message");
   const from = labelOf(lanes, message ? message.send.node : event.kind === "deliver" ? event.peer : event.node);
   const to = labelOf(lanes, message ? message.send.peer : event.kind === "deliver" ? event.node : event.peer);
+  const reason = message && refusals.get(message.send);
+  const because = reason ? `, because ${reason}` : "";
   switch (event.kind) {
     case "send":
-      return `${from} sends ${type} to ${to}`;
+      return `${from} sends ${type} to ${to}${because}`;
     case "deliver":
-      return `${to} receives ${type} from ${from}`;
+      return `${to} receives ${type} from ${from}${because}`;
     default:
       return `${type} from ${from} to ${to} is ${event.kind === "drop" ? "lost" : "duplicated"}`;
   }
@@ -181,7 +189,7 @@ function describeOperation(event: TraceEvent, { lanes, staleReads }: Context): s
   return `${labelOf(lanes, node)} answers the client: ${outcome}`;
 }
 
-export function findNotes(events: TraceEvent[], staleReads: Set<TraceEvent>): Note[] {
+export function findNotes(events: TraceEvent[], staleReads: Set<TraceEvent>, refusals: Refusals): Note[] {
   const notes: Note[] = [];
   /** What each node last said about itself or a peer, so that only changes are mentioned. */
   const lastSaid = new Map<string, string>();
@@ -197,7 +205,8 @@ export function findNotes(events: TraceEvent[], staleReads: Set<TraceEvent>): No
       lastSaid.set(subject, event.name);
     }
     const isScheduled = (event.node === undefined || event.kind === "invoke") && scheduled.has(event.operation);
-    const tone = isScheduled ? requestTone(event, staleReads) : noteTone(event, previous);
+    const ownTone = refusals.has(event) ? "bad" : noteTone(event, previous);
+    const tone = isScheduled ? requestTone(event, staleReads) : ownTone;
     if (tone) {
       notes.push({ event, time: event.time, tone });
     }
@@ -220,8 +229,8 @@ function noteTone(event: TraceEvent, previous: string | undefined): Tone | undef
     case "resume":
       return "good";
     case "net":
-      // The crash or the request itself follows.
-      return name.startsWith("crash ") || isRequest(name) ? undefined : name === "heal" ? "good" : name.startsWith("member ") ? "plain" : "bad";
+      // The crash, the action or the request itself follows.
+      return /^(crash|operator) /.test(name) || isRequest(name) ? undefined : name === "heal" ? "good" : name.startsWith("member ") ? "plain" : "bad";
     case "role":
       return roleTone(name, previous);
     case "state":

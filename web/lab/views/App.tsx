@@ -2,28 +2,28 @@
 
 import { useEffect, useState } from "preact/hooks";
 import { parseAddress, type Address } from "../address";
-import { fetchProtocols, type Protocol } from "../server";
+import { fetchCatalog, type Catalog } from "../server";
 import { Problem } from "./Problem";
 import { Workbench } from "./Workbench";
 
 export function App() {
-  const [protocols, setProtocols] = useState<Protocol[] | Error | undefined>(undefined);
-  const [visit, setVisit] = useState(() => ({ number: 0, address: readAddress() }));
+  const [catalog, setCatalog] = useState<Catalog | Error | undefined>(undefined);
+  const [visit, setVisit] = useState({ number: 0, fragment: location.hash });
   useEffect(() => {
-    fetchProtocols().then(setProtocols, setProtocols);
-    const onNavigate = () => setVisit(({ number }) => ({ number: number + 1, address: readAddress() }));
+    fetchCatalog().then(setCatalog, setCatalog);
+    const onNavigate = () => setVisit(({ number }) => ({ number: number + 1, fragment: location.hash }));
     addEventListener("popstate", onNavigate);
     return () => removeEventListener("popstate", onNavigate);
   }, []);
 
-  const { number, address } = visit;
-  if (address instanceof Error) {
-    return <DeadEnd error={address} />;
+  if (!catalog) {
+    return null;
   }
-  if (protocols instanceof Error) {
-    return <DeadEnd error={protocols} />;
+  if (catalog instanceof Error) {
+    return <DeadEnd error={catalog} />;
   }
-  return protocols ? <Workbench key={number} initial={address} protocols={protocols} /> : null;
+  const address = readAddress(visit.fragment, catalog);
+  return address instanceof Error ? <DeadEnd error={address} /> : <Workbench key={visit.number} initial={address} catalog={catalog} />;
 }
 
 function DeadEnd({ error }: { error: Error }) {
@@ -35,9 +35,9 @@ function DeadEnd({ error }: { error: Error }) {
   );
 }
 
-function readAddress(): Address | Error {
+function readAddress(fragment: string, { file }: Catalog): Address | Error {
   try {
-    return parseAddress(location.hash);
+    return parseAddress(fragment, file !== null);
   } catch (error) {
     return error instanceof Error ? error : new Error(String(error));
   }

@@ -2,6 +2,7 @@
 
 import { useMemo } from "preact/hooks";
 import { CAUSES_MAX } from "../diagram/draw";
+import { readableContent } from "../model/content";
 import type { Moment } from "../model/interventions";
 import type { Run } from "../model/run";
 import { countWhile } from "../model/search";
@@ -65,7 +66,7 @@ function Details({ run, event, onSelect }: { run: Run; event: TraceEvent; onSele
       </p>
       {fields.length > 0 && (
         <pre class="content">
-          {fields.map(([name, value]) => (name === "text" ? value.replace(/^\((.*?)\)?$/, "$1") : `${name}: ${value}`).slice(0, VALUE_CHARS_MAX)).join("\n")}
+          {fields.map(([name, value]) => (name === "text" ? readableContent(run, carrier, value) : `${name}: ${value}`).slice(0, VALUE_CHARS_MAX)).join("\n")}
         </pre>
       )}
       {related.map(

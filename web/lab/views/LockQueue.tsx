@@ -9,10 +9,11 @@ import { field, type TraceEvent } from "../model/trace";
 
 export function LockQueue({ moment }: { moment: Moment }) {
   const { lanes, lock } = moment.run;
-  const { entries, accepted, refused } = lockAt(lock, moment);
+  const { entries, accepted, overwritten, refused } = lockAt(lock, moment);
   const writer = (write: TraceEvent) => `${labelOf(lanes, write.peer)} with fence ${field(write, "fence")}`;
   const standing = (node: string, place: number) => `${labelOf(lanes, node)} ${place === 0 ? "holds" : "waits"}`;
-  const written = accepted ? `written by ${writer(accepted)}` : "not written yet";
+  const verb = overwritten ? `the work of ${labelOf(lanes, overwritten.peer)} is overwritten` : "written";
+  const written = accepted ? `${verb} by ${writer(accepted)}` : "not written yet";
   const refusal = refused && `refused ${writer(refused)}`;
   const { item } = useFocus();
   return (
@@ -24,11 +25,13 @@ export function LockQueue({ moment }: { moment: Moment }) {
           {` · ${kind} · fence ${fence}${left === undefined ? "" : ` · lease ${formatTime(left, 1)}`}`}
         </span>
       ))}
-      <span class="muted guarded">
-        The guarded key <code>report</code>
+      <span class="guarded">
+        <span class="muted">
+          The guarded key <code>report</code>
+        </span>
+        <span class={`chip write ${overwritten ? "tone-bad is-alarming" : "tone-plain"}`} data-focus={item(written)}>{written}</span>
+        {refusal && <span class="chip write tone-bad is-alarming" data-focus={item(refusal)}>{refusal}</span>}
       </span>
-      <span class="chip write tone-plain" data-focus={item(written)}>{written}</span>
-      {refusal && <span class="chip write tone-bad is-refused" data-focus={item(refusal)}>{refusal}</span>}
     </div>
   );
 }

@@ -2,9 +2,9 @@
 
 import { useState } from "preact/hooks";
 import { Diagram } from "../diagram/Diagram";
-import { acceptsFaults, crash, drop, heal, partition, pause, requests, restart, timeOut, type Moment } from "../model/interventions";
+import { acceptsFaults, backendChanges, crash, drop, heal, partition, pause, requests, restart, timeOut, type Moment } from "../model/interventions";
 import type { Lane } from "../model/lanes";
-import { hasWholeTrees } from "../model/replicas";
+import { hasReplicas, hasWholeTrees } from "../model/replicas";
 import type { Run } from "../model/run";
 import { formatTime } from "../model/time";
 import type { TraceEvent } from "../model/trace";
@@ -17,6 +17,7 @@ import { MerkleTrees } from "./MerkleTrees";
 import { NodeTable } from "./NodeTable";
 import { Requests } from "./Requests";
 import { Ring } from "./Ring";
+import { Siblings } from "./Siblings";
 
 interface Props {
   moment: Moment;
@@ -36,18 +37,20 @@ interface Props {
 export function Pane({ moment, protocol, player, selected, isHalf, isMarked, isLoading, onSelect, onIntervene }: Props) {
   const { run } = moment;
   const { keyspace } = run.header.options;
-  const [chosenIds, setChosenIds] = useState<string[]>([]);
-  const chosen = chosenIds.flatMap((id) => run.lanes.get(id) ?? []);
-  const toggle = ({ id }: Lane) => setChosenIds(chosenIds.includes(id) ? chosenIds.filter((other) => other !== id) : [...chosenIds, id]);
+  const [choice, setChoice] = useState<Lane[]>([]);
+  // Each run has its own lanes, so a choice does not carry over to the next.
+  const chosen = choice.filter((lane) => run.lanes.get(lane.id) === lane);
+  const toggle = (lane: Lane) => setChoice(chosen.includes(lane) ? chosen.filter((other) => other !== lane) : [...chosen, lane]);
   const intervene = (schedule: string[] | undefined) => {
     if (schedule && !isLoading) {
-      setChosenIds([]);
+      setChoice([]);
       onIntervene(schedule);
     }
   };
   const actions = Object.entries({
-    ...requests(moment, chosen, protocol?.requests ?? []),
-    "Time out": protocol?.canForceTimeouts ? timeOut(moment, chosen) : undefined,
+    ...(protocol && requests(moment, chosen, protocol.lacks)),
+    ...backendChanges(moment, chosen),
+    "Time out": protocol?.lacks.includes("timeout") ? undefined : timeOut(moment, chosen),
     "Pause node": pause(moment, chosen),
     Crash: crash(moment, chosen),
     Restart: restart(moment, chosen),
@@ -66,6 +69,7 @@ export function Pane({ moment, protocol, player, selected, isHalf, isMarked, isL
         <Verdict run={run} onSelect={onSelect} />
       </header>
       {run.requests.length > 0 && <Requests moment={moment} shownMax={isHalf ? 2 : 6} onSelect={onSelect} />}
+      {hasReplicas(run) && !isHalf && <Siblings moment={moment} />}
       {run.lock.queues.length > 0 && <LockQueue moment={moment} />}
       {run.rounds.length > 0 && <Balancing moment={moment} />}
       <div class="cluster">

@@ -2,14 +2,14 @@
 
 import { useState } from "preact/hooks";
 import type { Run } from "../model/run";
-import { statementsOf } from "../model/schedule";
+import { typedLines } from "../model/schedule";
 import { formatDuration, formatTime } from "../model/time";
 import { IconButton } from "./icons";
 
 interface ScheduleProps {
   /** The first run, if there is one. */
   run: Run | undefined;
-  /** The statements of the address, for when they gave no run. */
+  /** The lines of the address, for when they gave no run. */
   requested: string[];
   warnings: string[];
   time: number;
@@ -24,7 +24,7 @@ export function SchedulePanel({ run, requested, warnings, time, onChange }: Sche
   const statements = run?.about?.schedule ?? requested;
   const faults = new Map(run?.faults.map((fault) => [fault.statement, fault]));
   const apply = () => {
-    onChange(statementsOf(draft ?? ""));
+    onChange(typedLines(draft ?? ""));
     setDraft(undefined);
   };
   if (draft !== undefined) {
@@ -53,7 +53,7 @@ export function SchedulePanel({ run, requested, warnings, time, onChange }: Sche
         <ul>
           {statements.map((statement, index) => {
             const fault = faults.get(index);
-            return (
+            return statement.trim() !== "" && (
               <li key={index} class={fault && fault.time <= time && time < fault.end ? "is-active" : undefined}>
                 <code>{fault?.text.replace(" point=now", "") ?? statement.replace(/ \w+=0(ppm|ms)?\b(?!\.)/g, "")}</code>
                 <time>{fault ? `at ${formatTime(fault.time)}${fault.end > fault.time ? ` for ${formatDuration(fault.end - fault.time)}` : ""}` : ""}</time>

@@ -9,7 +9,8 @@ import { CopyButton } from "./SchedulePanels";
 
 interface Props {
   current: Guide | undefined;
-  link: () => string;
+  /** Missing for a trace file, which an address cannot hold. */
+  link: (() => string) | undefined;
   onGuide: (guide: Guide) => void;
   onFile: (file: File) => void;
 }
@@ -48,7 +49,7 @@ export function TopBar({ current, link, onGuide, onFile }: Props) {
             }
           }}
         />
-        <CopyButton label="Copy link" text={link} />
+        {link && <CopyButton label="Copy link" text={link} />}
         <IconButton icon="theme" label="Switch between light and dark" onClick={toggleTheme} />
       </div>
     </header>

@@ -14,6 +14,7 @@ const ZOOM_STEP = 2;
 const OVERVIEW_WIDTH = 1000;
 const OVERVIEW_HEIGHT = 30;
 const OVERVIEW_BARS = 250;
+const TEXT_FIELDS = "input:not([type]), textarea";
 
 const LAYER_NAMES: Record<Layer, string> = {
   election: "Elections and recovery",
@@ -113,19 +114,29 @@ function useShortcuts(player: Player): void {
   const latest = useRef(player);
   latest.current = player;
   useEffect(() => {
+    const abort = new AbortController();
+    // A click leaves the focus on its control, but only somebody who came there with Tab means to use the control with keys.
+    let hasClicked = false;
     const onKey = (event: KeyboardEvent) => {
-      // Fields need all keys, and buttons need the space bar.
-      const owners = event.key === " " ? "input:not([type=range]), select, textarea, button, [role=button]" : "input, select, textarea";
+      hasClicked &&= event.key !== "Tab";
+      const owners = hasClicked ? TEXT_FIELDS : controlsThatUse(event.key);
       const isTaken = event.target instanceof Element && event.target.closest(owners);
       const action = isTaken || event.ctrlKey || event.metaKey || event.altKey ? undefined : actionOf(event, latest.current);
       if (action) {
         event.preventDefault();
+        event.stopPropagation();
         action();
       }
     };
-    addEventListener("keydown", onKey);
-    return () => removeEventListener("keydown", onKey);
+    addEventListener("pointerdown", () => (hasClicked = true), { signal: abort.signal });
+    // It captures, so that a node of the ring does not take the space bar first.
+    addEventListener("keydown", onKey, { capture: true, signal: abort.signal });
+    return () => abort.abort();
   }, []);
+}
+
+function controlsThatUse(key: string): string {
+  return key === " " ? "input:not([type=range]), select, textarea, button, [role=button]" : "input, select, textarea";
 }
 
 function actionOf({ key, shiftKey }: KeyboardEvent, player: Player): (() => void) | undefined {

@@ -8,7 +8,7 @@ import type { Guide } from "../guides";
 import type { Moment } from "../model/interventions";
 import { cursorAt } from "../model/run";
 import { eventWithId, type TraceEvent } from "../model/trace";
-import type { Protocol } from "../server";
+import type { Catalog } from "../server";
 import { usePlayer } from "../usePlayer";
 import { useRuns } from "../useRuns";
 import { Inspector, Narration } from "./EventPanels";
@@ -23,7 +23,8 @@ import { Transport } from "./Transport";
 /** The address follows the position once it has rested this long. Browsers limit how often it may change. */
 const ADDRESS_DELAY_MS = 150;
 
-export function Workbench({ initial, protocols }: { initial: Address; protocols: Protocol[] }) {
+export function Workbench({ initial, catalog }: { initial: Address; catalog: Catalog }) {
+  const { protocols } = catalog;
   const [source, setSource] = useState(initial.source);
   const { runs, error, isLoading } = useRuns(source, protocols);
   const player = usePlayer(initial.view, runs, isLoading);
@@ -46,7 +47,7 @@ export function Workbench({ initial, protocols }: { initial: Address; protocols:
     (isSameRun ? player.playTo : player.show)(viewOfStep(guide, step));
   };
   const openFile = (file: File) => {
-    open({ kind: "file", file });
+    open({ kind: "opened", name: file.name, file });
     player.show(START);
   };
   const simulate = (next: Simulation) => {
@@ -75,7 +76,7 @@ export function Workbench({ initial, protocols }: { initial: Address; protocols:
     <>
       <TopBar
         current={source.kind === "guide" ? source.guide : undefined}
-        link={() => new URL(fragment, location.href).href}
+        link={simulation && (() => new URL(fragment, location.href).href)}
         onGuide={(guide) => goToStep(guide, 0)}
         onFile={openFile}
       />
@@ -83,7 +84,7 @@ export function Workbench({ initial, protocols }: { initial: Address; protocols:
         {simulation ? (
           <Settings simulation={simulation} protocols={protocols} onChange={simulate} />
         ) : (
-          <p class="settings">Trace file {source.kind === "file" && <b>{source.file?.name}</b>}</p>
+          <p class="settings">Trace file <b>{source.kind === "opened" ? source.name : catalog.file}</b></p>
         )}
         {source.kind === "guide" && <GuideCard guide={source.guide} step={source.step} onGo={goToStep} />}
         {error && <Problem message={error} />}
@@ -115,7 +116,7 @@ export function Workbench({ initial, protocols }: { initial: Address; protocols:
           {simulation && (
             <SchedulePanel
               run={runs[0]}
-              requested={simulation.flags.faults?.split(";").filter(Boolean) ?? []}
+              requested={simulation.flags.faults?.split(";") ?? []}
               warnings={[...new Set(runs.flatMap((run) => run.about?.warnings ?? []))]}
               time={view.position.time}
               onChange={setSchedule}

@@ -85,6 +85,28 @@ guide("partition", [
 const content = (cell) => cell.split(", ")[0];
 const millisecondsLeft = ({ timers }) => Number(/^election in (\d+) ms$/.exec(timers)[1]);
 
+guide("conflict", [
+  ({ ring, rows }) => {
+    assert.equal(ring.n1, "down");
+    ["eggs", "tea", "rice"].forEach((value) => assert.equal(statesOf(rows, `put cart=${value}`), "pending,missing,missing"));
+  },
+  ({ rows }) => assert.deepEqual(column(rows, "slot 5"), ["put cart=tea, term 1, pending", ...Array(2).fill("put cart=jam, term 2, committed")]),
+  ({ ring, notes }) => {
+    assert.equal(ring.n2, "down");
+    assert.equal(notes[0], "n3 sends Vote (pre): no to n1, because the log of n3 is newer: it ends with term 2 at slot 5, and the candidate's with term 1 at slot 6");
+  },
+  ({ ring, past }) => {
+    assertNodes(ring, "n3", /^leader · term 3/);
+    assert.ok(past.has({ k: "send", n: "1", text: /^\(Rejected .* prev: #5, hint: #5, hint_epoch: e1/ }));
+  },
+  ({ rows, past, chips, verdicts }) => {
+    assertSameLogs(rows, "n1 n3");
+    assert.ok(past.has({ k: "send", n: "3", p: "1", text: /^\(Append .* prev: #3,/ }));
+    assert.deepEqual(chips.filter((chip) => chip.endsWith("ok")), ["n1: put cart=milk → ok", "n2: put cart=jam → ok"]);
+    assert.deepEqual(verdicts, ["All invariants hold"]);
+  },
+]);
+
 guide("paxos", [
   ({ past }) => assert.equal(past.list("n", { k: "send", y: "Promise", text: /accepted: \[\]/ }), "2,3"),
   milkIsWritten,
@@ -115,6 +137,24 @@ guide("paxos", [
     assert.equal(chips.at(-1), "n2: put cart=tea → ok");
     assert.ok(!past.since(4.35).has({ k: "send", y: "Prepare" }));
     assertDrawn(drawn, "Accept Accepted Chosen");
+  },
+]);
+
+guide("duel", [
+  ({ past }) => assert.equal(past.since(3).list("p", { k: "send", n: "2", y: "Promise" }), "1"),
+  ({ rows, past }) => {
+    assert.equal(past.since(3).list("p", { k: "send", n: "2", y: "Promise" }), "1,3");
+    assert.equal(statesOf(rows, "put cart=milk"), "pending,missing,missing");
+  },
+  ({ notes }) => assert.equal(notes[0], "n2 sends Nack to n1, because n2 has promised ballot 2 to n3"),
+  ({ rows, notes }) => {
+    assert.equal(notes[0], "n2 sends Nack to n3, because n2 has promised ballot 3 to n1");
+    assert.equal(statesOf(rows, "put cart=milk"), "pending,missing,missing");
+  },
+  ({ rows, past, verdicts }) => {
+    assert.equal(statesOf(rows, "put cart=milk"), "chosen,chosen,missing");
+    assert.ok(past.since(3.8).has({ k: "send", n: "3", y: "Canvass" }) && !past.since(3.8).has({ k: "send", y: "Support" }));
+    assert.deepEqual(verdicts, ["All invariants hold"]);
   },
 ]);
 
@@ -256,14 +296,14 @@ guide("blocking", [
   },
   ({ ring, chips, past, otherRing, otherChips, otherPast }) => {
     assert.equal(past.list("n", { k: "send", y: "Inquire", p: "1" }), "2,3,4");
-    assertNodes(ring, "n2 n3 n4", /T0 prepared$/);
+    assertNodes(ring, "n2 n3 n4", /T0 blocked$/);
     assertNodes(otherRing, "n2 n3 n4", /T0 aborted$/);
     assertNodes(otherRing, "n2", /^coordinator/);
     assert.ok(otherPast.has({ k: "decide", n: "2", y: "Decided(Abort)" }));
     assert.deepEqual([...chips, ...otherChips], ["n1: transaction T0 → waiting", "n1: transaction T0 → aborted"]);
   },
   ({ ring, past, verdicts }) => {
-    assertNodes(ring, "n2 n3 n4", /T0 prepared$/);
+    assertNodes(ring, "n2 n3 n4", /T0 blocked$/);
     assert.ok(past.since(30).has({ k: "violation", y: "Termination" }));
     assert.equal(verdicts[1], "All invariants hold");
   },

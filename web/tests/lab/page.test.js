@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { test } from "node:test";
 import { bidirectionalControls, NARROW, screenshot } from "../support/browser.js";
-import { button, chips, clock, drawnText, hashes, loaded, nodes, rerun, startLab, table, useLab } from "./support.js";
+import { button, chips, clickNode, clock, drawnText, hashes, nodes, rerun, seek, startLab, table, useLab } from "./support.js";
 
 const lab = useLab();
 
@@ -25,23 +25,11 @@ function shown(page) {
 
 const pixels = (page) => page.locator("canvas").evaluate((canvas) => canvas.toDataURL());
 
-async function clickNode(page, name) {
-  await page.locator(`.node[aria-label^="${name},"] .name, .node[aria-label="${name}"] .name`).first().click();
-}
-
 /** Presses a button that changes the faults, and pauses the playback that follows. */
 async function intervene(page, action) {
   await rerun(page, action);
   await page.locator("canvas").first().hover();
   await page.getByRole("slider", { name: "Time" }).press("Home");
-}
-
-async function seek(page, seconds) {
-  const address = new URL(page.url());
-  address.hash = address.hash.replace(/&t=[^&]*/, `&t=${seconds}`);
-  await page.goto("about:blank");
-  await page.goto(address.href);
-  await loaded(page);
 }
 
 test("a link gives the same run twice, at the same event", async (t) => {
@@ -128,7 +116,7 @@ test("in every protocol, the command repeats the run, and a crash at time T chan
       }
       assert.equal(await page.locator(".pane h2").textContent(), protocol);
       await screenshot(page, `lab-${protocol}`);
-      const tracesLogsAndTimers = !["pow", "balancer", "archive", "queue", "tx-recovery", "saga-queue"].includes(protocol);
+      const tracesLogsAndTimers = !["pow", "balancer", "archive", "tx-recovery"].includes(protocol);
       // No saga is open at this moment, so its coordinator has no timer.
       assert.equal(await page.locator(".timer").count() > 0, tracesLogsAndTimers && protocol !== "saga", "timers are shown");
       assert.equal(await page.locator(".cell").count() > 0, tracesLogsAndTimers, "logs are shown");
@@ -215,9 +203,9 @@ test("a trace file opens from the page and from the command line", async (t) => 
   const simulated = await shown(page);
   const { file, text } = await lab.runCommand(await page.locator(".command pre").textContent());
 
-  const server = await startLab(file);
+  const server = await startLab({ file });
   t.after(server.stop);
-  const opened = await lab.open(t, `${server.url}&t=1.5`);
+  const opened = await lab.open(t, `${server.url}#t=1.5`);
   assert.deepEqual(await shown(opened), simulated);
   assert.equal(await opened.locator(".links.is-broken").getAttribute("data-count"), "3");
 
@@ -289,7 +277,9 @@ test("a malformed or oversized address is explained", async (t) => {
     ["protocol=4pc", /no protocol is called 4pc; there is: raft/],
     ["protocol=2pc&seed=many", /invalid value 'many' for '--seed/],
     ["protocol=2pc&colour=red", /unknown key colour/],
-    ["protocol=swim&nodes=1000", /at most 50 nodes/],
+    ["protocol=swim&nodes=1000", /swim with 1 to 50 nodes/],
+    ["protocol=swim&nodes=0", /swim with 1 to 50 nodes/],
+    ["protocol=queue", /nothing to draw/],
     ["protocol=2pc&faults=at+noon", /schedule is malformed: line 1/],
     ["protocol=2pc&nodes=3&faults=at+1s+for+1s+crash+n9", /no fault in the schedule can happen\n.*there is no node n9/],
     ["protocol=2pc&versus=4pc", /4pc: no such protocol/],

@@ -72,6 +72,7 @@ guide("consistency", [
 ]);
 
 const versions = (rows) => Object.values(rows).map((row) => `${row.cart} ${row["its version vector"]}`);
+const FIGS = "figs · vector n1:2 n2:1 n3:1 · written with context n1:2 n3:1";
 const PATH_OF_CART = ["partition of cart", "branch of cart", "leaf of cart", "root"];
 
 /** Checks that these ranges are red in all trees, and that they alone differ between n2 and n3. */
@@ -105,12 +106,18 @@ guide("vectors", [
     assert.ok(past.since(4).has({ k: "send", n: "3", y: "ListKeys" }));
     assert.deepEqual(past.since(4).all({ k: "send", p: "3", y: "Pulled" }).map(({ b }) => b.keys), [["cart"]]);
   },
-  ({ trees, chips }) => {
+  ({ trees, chips, siblings }) => {
+    assert.deepEqual(siblings, ["rice · vector n1:2 · written with context n1:1", "jam · vector n1:1 n3:1 · written with context n1:1"]);
     assertDifferences(trees, []);
     assert.equal(chips.at(-1), "n2: get cart → rice and jam");
   },
-  ({ rows, verdicts }) => {
+  ({ rows, siblings }) => {
     assert.deepEqual(versions(rows), Array(3).fill("figs n1:2 n2:1 n3:1"));
+    assert.deepEqual(siblings, [FIGS]);
+  },
+  ({ rows, siblings, verdicts }) => {
+    assert.deepEqual(column(rows, "cart"), Array(3).fill("figs and salt"));
+    assert.deepEqual(siblings, [FIGS, "salt · vector n1:3 · written with context n1:2"]);
     assert.deepEqual(verdicts, HOLDS);
   },
 ]);
@@ -145,6 +152,19 @@ guide("locks", [
     assert.deepEqual(grants.map(({ n }) => n), ["2", "4", "5"]);
     assert.ok(grants[0].b.fence < grants[1].b.fence && grants[1].b.fence < grants[2].b.fence);
     assert.deepEqual(verdicts, HOLDS);
+  },
+]);
+
+const lastWrites = (write) => ({ chips, otherChips }) => assert.deepEqual([chips.at(-1), otherChips.at(-1)], [write, write]);
+
+guide("unfenced", [
+  lastWrites("written by n2 with fence 2"),
+  lastWrites("written by n3 with fence 5"),
+  ({ chips, otherChips, verdicts }) => {
+    assert.equal(queue(chips), "n3 holds · consensus");
+    assert.equal(chips.at(-1), "the work of n3 is overwritten by n2 with fence 2");
+    assert.deepEqual(otherChips.slice(-2), ["written by n3 with fence 5", "refused n2 with fence 2"]);
+    assert.match(verdicts.join(), /^FencesRise violated at .*,All invariants hold$/);
   },
 ]);
 
@@ -221,6 +241,11 @@ guide("balancing", [
     assert.deepEqual(fastest.slice(0, 3).sort(), ["bounded-load", "least-connections", "p2c"]);
     fastest.slice(0, 3).forEach((name) => assert.ok(policies[name].n2 < 8, name));
     assert.deepEqual(verdicts, HOLDS);
+  },
+  ({ ring, policies }) => {
+    assert.equal(ring.n2, "backend, weight 3");
+    assert.deepEqual([shares(policies.weighted), shares(policies["round-robin"])], [[30, 10, 10, 10], [15, 15, 15, 15]]);
+    assert.ok(policies.random.n2 > 22);
   },
 ]);
 

@@ -11,8 +11,8 @@ import { after, before } from "node:test";
 import { ALTHING, launchBrowser, openPage, useFreshBundle } from "../support/browser.js";
 
 /** Resolves once the server has printed its address. */
-export async function startLab(...args) {
-  const child = spawn(ALTHING, ["lab", "--port", "0", ...args], { stdio: ["ignore", "pipe", "inherit"] });
+export async function startLab({ file, port = "0" } = {}) {
+  const child = spawn(ALTHING, ["lab", "--port", port, ...(file ? [file] : [])], { stdio: ["ignore", "pipe", "inherit"] });
   for await (const line of createInterface(child.stdout)) {
     child.stdout.resume();
     const stop = () => Promise.all([once(child, "exit"), child.kill()]);
@@ -79,6 +79,19 @@ export async function rerun(page, action) {
   await loaded(page);
 }
 
+export async function clickNode(page, name) {
+  await page.locator(`.node[aria-label^="${name},"] .name, .node[aria-label="${name}"] .name`).first().click();
+}
+
+/** Reloads the page at another moment of its run. */
+export async function seek(page, seconds) {
+  const address = new URL(page.url());
+  address.hash = address.hash.replace(/&t=[^&]*/, `&t=${seconds}`);
+  await page.goto("about:blank");
+  await page.goto(address.href);
+  await loaded(page);
+}
+
 export function hashes(page) {
   return page.locator(".hash").allTextContents();
 }
@@ -99,7 +112,7 @@ export function table(page, pane = 0) {
 
 /** What a pane shows above its ring: its requests with their answers, or its lock's queue and the guarded key. */
 export function chips(page, pane = 0) {
-  return page.locator(".pane").nth(pane).locator(".chip").allTextContents();
+  return page.locator(".pane").nth(pane).locator(":is(.requests, .lock) .chip").allTextContents();
 }
 
 /** From now on, `drawnText` knows what the page's diagrams say. Call it before the page loads. */

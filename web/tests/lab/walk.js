@@ -9,7 +9,7 @@ import { button, chips, clock, drawnText, loaded, nodes, table, useLab } from ".
 
 export const SECOND = 1e9;
 
-const { GUIDES } = await importTypeScript("../../lab/guides/index.ts");
+export const { GUIDES } = await importTypeScript("../../lab/guides/index.ts");
 
 /** What Raft calls its roles and messages, and the other protocols do not. */
 const RAFT_WORDS = /candidate|Append/;
@@ -88,6 +88,8 @@ function guide(lab, name, checks) {
         otherRows: isDouble ? await table(page, 1) : {},
         chips: await chips(page),
         otherChips: isDouble ? await chips(page, 1) : [],
+        siblings: await page.locator(".siblings .chip").allTextContents(),
+        notes: await page.locator(".narration li span").allTextContents(),
         policies: await policies(page),
         hashRing: (await page.locator(".hash-ring text").allTextContents()).join(),
         verdicts: await page.locator(".verdict").allTextContents(),

@@ -13,18 +13,21 @@ const USAGE: u8 = 2;
 #[derive(Clone, Debug, Args)]
 pub struct DemoArgs {
     /// The idea to show, such as paxos, 2pc or failover [default: list them]
-    topic: Option<String>,
-    /// Play it with other random choices; the same seed gives the same output [default: the topic's own]
+    topic: Vec<String>,
+    /// Draw other clients for caches, queues, circuit-breakers, rate-limits or anomalies [default: 1]
     #[arg(long, value_name = "N", requires = "topic")]
     seed: Option<u64>,
 }
 
 pub fn run(args: &DemoArgs) -> Outcome {
-    let Some(topic) = args.topic.as_deref().map(str::to_lowercase) else { return list() };
+    if args.topic.is_empty() {
+        return list();
+    }
+    let topic = args.topic.join("-").replace(' ', "-").to_lowercase();
     if topic == FAILOVER {
         if args.seed.is_some() {
             return Err(Failure::new("failover runs real members, so it has no seed")
-                .next("althing demo raft --seed N simulates a failover")
+                .next("althing lab simulates a failover with any seed")
                 .exit_code(USAGE));
         }
         return dev_cluster::show_failover();

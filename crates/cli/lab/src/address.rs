@@ -7,9 +7,10 @@
 use std::collections::BTreeMap;
 
 use report::escape::shell_word;
+use sim_cli::protocols::Protocol;
 use sim_kernel::schedule::{Schedule, ScheduleError};
 
-use crate::catalog::{self, NODES_MAX};
+use crate::catalog;
 
 /// Enough for about a thousand faults.
 pub const BYTES_MAX: usize = 64 << 10;
@@ -33,8 +34,12 @@ pub enum AddressError {
     UnexpectedValue(&'static str),
     #[error("`{0}` in the address must be a number or a name of at most {WORD_CHARS_MAX} characters")]
     BadValue(&'static str),
-    #[error("the lab draws at most {NODES_MAX} nodes; `althing sim` runs more")]
-    TooManyNodes,
+    #[error("the lab runs {protocol} with 1 to {limit} nodes")]
+    BadNodes { protocol: Protocol, limit: u64 },
+    #[error(
+        "{0} sends no messages, so the lab has nothing to draw: `althing sim --protocol {0}` prints its figures"
+    )]
+    NothingToDraw(Protocol),
     #[error("the fault schedule is malformed: {0}")]
     Schedule(#[from] ScheduleError),
 }
@@ -63,6 +68,10 @@ impl Address {
         flags.iter().try_for_each(|(flag, value)| check_value(flag, value))?;
         if let Some(missing) = ["protocol", "seed"].into_iter().find(|flag| !flags.contains_key(flag)) {
             return Err(AddressError::Missing(missing));
+        }
+        // The simulator explains a protocol that it does not know.
+        if let Ok(protocol) = flags["protocol"].parse() {
+            check_drawable(protocol, flags.get("nodes"))?;
         }
         Ok(Address { flags, schedule })
     }
@@ -123,10 +132,20 @@ fn check_value(flag: &'static str, value: &str) -> Result<(), AddressError> {
     if !is_word || value.len() > WORD_CHARS_MAX {
         return Err(AddressError::BadValue(flag));
     }
-    if flag == "nodes" && value.parse().is_ok_and(|nodes: u128| nodes > NODES_MAX.into()) {
-        return Err(AddressError::TooManyNodes);
-    }
     Ok(())
+}
+
+/// The simulator would refuse a bad number of nodes too, but would name its own limit, which is higher.
+fn check_drawable(protocol: Protocol, nodes: Option<&String>) -> Result<(), AddressError> {
+    if !protocol.has_network() {
+        return Err(AddressError::NothingToDraw(protocol));
+    }
+    let limit = catalog::nodes_max(protocol);
+    match nodes.map(|nodes| nodes.parse::<u64>()) {
+        None => Ok(()),
+        Some(Ok(nodes)) if (1..=limit).contains(&nodes) => Ok(()),
+        Some(_) => Err(AddressError::BadNodes { protocol, limit }),
+    }
 }
 
 #[cfg(test)]
@@ -166,7 +185,10 @@ mod tests {
             ("protocol=raft&seed=", "`seed` in the address must be"),
             ("protocol=a+b%00%ff&seed=1", "`protocol` in the address must be"),
             ("protocol=raft&seed=1&baseline=0", "takes no value"),
-            ("protocol=swim&seed=1&nodes=51", "at most 50 nodes"),
+            ("protocol=swim&seed=1&nodes=51", "swim with 1 to 50 nodes"),
+            ("protocol=swim&seed=1&nodes=0", "swim with 1 to 50 nodes"),
+            ("protocol=locks&seed=1&nodes=many", "locks with 1 to 9 nodes"),
+            ("protocol=queue&seed=1", "nothing to draw"),
             ("protocol=raft&seed=1&faults=net;at+1s+explode", "schedule is malformed: line 2"),
         ] {
             let error = Address::parse(query.as_bytes()).unwrap_err().to_string();

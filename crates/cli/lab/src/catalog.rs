@@ -4,7 +4,7 @@ use serde::Serialize;
 use sim_cli::protocols::Protocol;
 
 /// More nodes do not fit into the drawings.
-pub const NODES_MAX: u64 = 50;
+const NODES_MAX: u64 = 50;
 
 /// The flags that every protocol takes. No flag in this file may name a file: addresses come from links.
 const COMMON: [&str; 3] = ["protocol", "seed", "nodes"];
@@ -14,6 +14,9 @@ const OF_CONSENSUS: [&str; 4] = ["baseline", "clients", SCRIPTED, "buggify"];
 const OF_PROOF_OF_WORK: [&str; 4] = ["attack", "attacker-share", "confirmations", "gamma"];
 /// The flags that take no value.
 const SWITCHES: [&str; 3] = ["baseline", SCRIPTED, "buggify"];
+/// The statements of the page and its guides that only some protocols take.
+const OPTIONAL_STATEMENTS: [&str; 8] =
+    ["write", "read", "lock", "saga", "timeout", "member", "operator", "liar"];
 
 /// What the page needs to know about a protocol.
 #[derive(Debug, Serialize)]
@@ -23,15 +26,18 @@ pub struct Entry {
     nodes_max: u64,
     /// Its flags besides the common ones.
     flags: &'static [&'static str],
-    /// The requests that its schedules can make.
-    requests: &'static [&'static str],
-    can_force_timeouts: bool,
+    /// The kinds of statement that its schedules cannot have.
+    lacks: Vec<&'static str>,
     known_flaw: Option<&'static str>,
 }
 
-/// Every protocol of the simulator.
+/// Every protocol of the simulator that has messages to draw.
 pub fn entries() -> Vec<Entry> {
-    Protocol::all().map(entry).collect()
+    Protocol::all().filter(|protocol| protocol.has_network()).map(entry).collect()
+}
+
+pub fn nodes_max(protocol: Protocol) -> u64 {
+    protocol.nodes_max().min(NODES_MAX)
 }
 
 /// Every flag that an address may set, in the order in which a command shows them.
@@ -60,10 +66,9 @@ fn entry(protocol: Protocol) -> Entry {
     };
     Entry {
         name: protocol.name(),
-        nodes_max: protocol.nodes_max().min(NODES_MAX),
+        nodes_max: nodes_max(protocol),
         flags,
-        requests: protocol.requests(),
-        can_force_timeouts: matches!(protocol, Protocol::Consensus(_)),
+        lacks: OPTIONAL_STATEMENTS.into_iter().filter(|statement| !protocol.takes(statement)).collect(),
         known_flaw,
     }
 }

@@ -35,9 +35,6 @@ pub struct Guide {
     /// The invariant that the first protocol is shown to violate.
     pub(crate) violates: Option<String>,
     pub(crate) steps: Vec<Step>,
-    /// The seed that the steps tell of, if `flags` has another.
-    #[serde(skip)]
-    pub(crate) written_for: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -73,6 +70,7 @@ pub(crate) enum View {
     Transaction,
     Values,
     Vectors,
+    Siblings,
     Hashes,
     Chains,
     Queue,
@@ -88,14 +86,6 @@ impl Guide {
         let parse =
             |file: &str| serde_json::from_str::<Vec<Guide>>(file).expect("the tests read every guide");
         FILES.into_iter().flat_map(parse).collect()
-    }
-
-    /// The same guide, to be run with `seed` if one is given.
-    pub(crate) fn with_seed(mut self, seed: Option<u64>) -> Guide {
-        if let Some(seed) = seed.map(|seed| seed.to_string()) {
-            self.written_for = self.flags.insert("seed".to_owned(), seed.clone()).filter(|own| *own != seed);
-        }
-        self
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &String> {

@@ -71,8 +71,7 @@ async fn serve(port: u16, lab: Lab) -> Outcome {
     };
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(cannot_listen)?;
     let address = listener.local_addr().map_err(cannot_listen)?;
-    let fragment = if lab.has_file() { "#file" } else { "" };
-    output::line(format_args!("The lab is at http://{address}/{fragment}"))?;
+    output::line(format_args!("The lab is at http://{address}/"))?;
     output::line(output::faint("Press Ctrl-C to stop it."))?;
     let lab = Arc::new(lab);
     loop {

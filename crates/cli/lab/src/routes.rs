@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   GET  /, /app.min.js, …   the page
-//!   POST /api/protocols      the simulator's protocols, as JSON
+//!   POST /api/catalog        the protocols, and the name of the command line's trace, as JSON
 //!   POST /api/run            an address ──▶ a JSON line about the run, then its trace
 //!   POST /api/check          a trace file ──▶ the same trace, if the page can draw it
 //!   POST /api/file           the trace that the command line named
@@ -20,6 +20,7 @@ use tokio::sync::Semaphore;
 
 use crate::address::{self, Address};
 use crate::simulator::{Run, RunError, Simulator};
+use crate::trace_file::TraceFile;
 use crate::{catalog, guard, trace_file};
 
 type Response = http::Response<Full<Bytes>>;
@@ -41,7 +42,7 @@ const ASSETS: [(&str, &str, &str); 4] = [
 #[derive(Debug)]
 pub struct Lab {
     simulator: Simulator,
-    file: Option<Bytes>,
+    file: Option<TraceFile>,
     jobs: Semaphore,
 }
 
@@ -51,12 +52,8 @@ struct Refusal {
 }
 
 impl Lab {
-    pub fn new(simulator: Simulator, file: Option<Bytes>) -> Lab {
+    pub fn new(simulator: Simulator, file: Option<TraceFile>) -> Lab {
         Lab { simulator, file, jobs: Semaphore::new(JOBS_MAX) }
-    }
-
-    pub fn has_file(&self) -> bool {
-        self.file.is_some()
     }
 
     pub async fn answer<B: RequestBody>(&self, request: Request<B>) -> Response {
@@ -78,12 +75,18 @@ impl Lab {
             _ if !guard::is_from_own_page(&head.headers) => {
                 Err(Refusal::new(StatusCode::FORBIDDEN, "the lab takes requests only from its own page"))
             }
-            (Method::POST, "/api/protocols") => Ok(respond("application/json", json(&catalog::entries())?)),
+            (Method::POST, "/api/catalog") => self.catalog(),
             (Method::POST, "/api/run") => self.run(body).await,
             (Method::POST, "/api/check") => self.check(body).await,
             (Method::POST, "/api/file") => self.file(),
             _ => Err(Refusal::not_found()),
         }
+    }
+
+    fn catalog(&self) -> Result<Response, Refusal> {
+        let file = self.file.as_ref().map(|file| &file.name);
+        let catalog = serde_json::json!({ "protocols": catalog::entries(), "file": file });
+        Ok(respond("application/json", json(&catalog)?))
     }
 
     async fn run(&self, body: impl RequestBody) -> Result<Response, Refusal> {
@@ -107,8 +110,8 @@ impl Lab {
     fn file(&self) -> Result<Response, Refusal> {
         let missing =
             "this address does not contain the trace: open the file again, or run `althing lab FILE`";
-        let file = self.file.clone().ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, missing))?;
-        Ok(respond(TEXT, file))
+        let file = self.file.as_ref().ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, missing))?;
+        Ok(respond(TEXT, file.trace.clone()))
     }
 }
 
@@ -178,8 +181,6 @@ fn respond(content_type: &'static str, body: impl Into<Bytes>) -> Response {
 
 #[cfg(test)]
 mod tests {
-    use sim_cli::protocols::Protocol;
-
     use super::*;
 
     const HOST: &str = "127.0.0.1:2370";
@@ -221,15 +222,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_protocol_of_the_simulator_is_offered() {
-        let offered: Vec<serde_json::Value> =
-            serde_json::from_str(&text(post("/api/protocols", "").await).await).unwrap();
-        assert!(
-            offered
-                .iter()
-                .map(|entry| entry["name"].as_str().unwrap())
-                .eq(Protocol::all().map(Protocol::name))
-        );
+    async fn the_catalog_names_the_file_and_the_protocols_that_can_be_drawn() {
+        let catalog: serde_json::Value =
+            serde_json::from_str(&text(post("/api/catalog", "").await).await).unwrap();
+        assert_eq!(catalog["file"], "run.jsonl");
+        let offered = catalog["protocols"].as_array().unwrap();
+        let names = sim_cli::protocols::Protocol::all().map(|protocol| protocol.name());
+        let left_out: Vec<&str> =
+            names.filter(|name| offered.iter().all(|entry| entry["name"] != *name)).collect();
+        assert_eq!(left_out, ["queue", "saga-queue"]);
     }
 
     #[tokio::test]
@@ -244,7 +245,8 @@ mod tests {
     }
 
     async fn ask(request: http::request::Builder, body: &str) -> Response {
-        let lab = Lab::new(Simulator::new("unused".into()), Some("the trace".into()));
+        let file = TraceFile { name: "run.jsonl".to_owned(), trace: "the trace".into() };
+        let lab = Lab::new(Simulator::new("unused".into()), Some(file));
         lab.answer(request.body(Full::new(Bytes::from(body.to_owned()))).unwrap()).await
     }
 

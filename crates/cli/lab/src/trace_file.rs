@@ -39,10 +39,19 @@ pub enum TraceFileError {
     NumberTooLarge(u64),
 }
 
-/// Reads and checks the file that the command line names.
-pub fn open(path: &Path) -> Result<Bytes, Failure> {
+/// The file that the command line names.
+#[derive(Debug)]
+pub struct TraceFile {
+    pub name: String,
+    pub trace: Bytes,
+}
+
+/// Reads and checks a file.
+pub fn open(path: &Path) -> Result<TraceFile, Failure> {
     let read = || check(&input::read_bytes(File::open(path).map_err(InputError::Read)?, BYTES_MAX)?);
-    read().map_err(|error| Failure::new(format_args!("cannot open the trace {}: {error}", path.display())))
+    let trace = read()
+        .map_err(|error| Failure::new(format_args!("cannot open the trace {}: {error}", path.display())))?;
+    Ok(TraceFile { name: path.display().to_string(), trace })
 }
 
 /// Returns the trace as UTF-8 without a byte order mark, with lines that end in `\n`.

@@ -63,6 +63,7 @@ fn why_skipped(options: &Options, nodes: u64, Timed { fault, .. }: &Timed) -> Op
     let target = match fault {
         Fault::Crash { who, .. }
         | Fault::Disk { who, .. }
+        | Fault::Operator { who, .. }
         | Fault::Pause { who }
         | Fault::Request { who, .. }
         | Fault::SlowCpu { who, .. }

@@ -41,6 +41,25 @@ impl Protocol {
         }
     }
 
+    /// Whether it takes a statement that only some protocols take: a request, `timeout`, `member`, `operator` or `liar`.
+    pub fn takes(self, statement: &str) -> bool {
+        match (self, statement) {
+            (Protocol::Consensus(_), "timeout") => true,
+            (Protocol::Consensus(protocol), "member") => !protocol.capabilities().reconfigure.is_empty(),
+            (Protocol::Consensus(protocol), "liar") => {
+                protocol.capabilities().fault.byzantine_max(CONSENSUS_NODES_MAX) > 0
+            }
+            (Protocol::Algorithm(Algorithm::Eventual | Algorithm::Balancer), "member") => true,
+            (Protocol::Algorithm(Algorithm::Balancer), "operator") => true,
+            _ => self.requests().contains(&statement),
+        }
+    }
+
+    /// Whether its nodes exchange messages. The others are models of a queue, and only measure it.
+    pub fn has_network(self) -> bool {
+        !matches!(self, Protocol::Algorithm(Algorithm::Queue | Algorithm::SagaQueue))
+    }
+
     /// The requests that its schedules can make, such as `write`.
     pub fn requests(self) -> &'static [&'static str] {
         match self {

@@ -160,9 +160,7 @@ impl<'a> Run<'a> {
             Fault::Member { who: Target::Node(node), .. } => self.absence(*node).and_then(partly),
             Fault::Transfer { to: Target::Node(node) } => self.unknown(*node).and_then(partly),
             Fault::Transfer { .. } => None,
-            Fault::Operator { .. } => {
-                skipped("only the simulation of the whole server has an operator".to_owned())
-            }
+            Fault::Operator { .. } => skipped(format!("{} has no operator", self.options.protocol)),
             Fault::Request { request: request @ (Request::Lock { .. } | Request::Saga { .. }), .. } => {
                 skipped(format!("{} has no `{}` request", self.options.protocol, request.kind()))
             }

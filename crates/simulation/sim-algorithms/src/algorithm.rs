@@ -33,6 +33,8 @@ pub enum Algorithm {
     Eventual,
     /// Locks with fences, in the etcd machine on Raft.
     Locks,
+    /// The same locks, but the store does not check a write's fence. A paused holder overwrites its successor.
+    LocksUnfenced,
     /// A coordinator of sagas, and the services that it calls.
     Saga,
     /// A gateway that runs every balancing policy on the same requests.
@@ -49,7 +51,7 @@ pub enum Algorithm {
 
 impl Algorithm {
     /// All of them.
-    pub const ALL: [Algorithm; 16] = [
+    pub const ALL: [Algorithm; 17] = [
         Algorithm::TwoPhase,
         Algorithm::ThreePhase,
         Algorithm::TwoPhaseClassic,
@@ -60,6 +62,7 @@ impl Algorithm {
         Algorithm::ZooKeeper,
         Algorithm::Eventual,
         Algorithm::Locks,
+        Algorithm::LocksUnfenced,
         Algorithm::Saga,
         Algorithm::Balancer,
         Algorithm::Archive,
@@ -81,6 +84,7 @@ impl Algorithm {
             Algorithm::ZooKeeper => "zookeeper",
             Algorithm::Eventual => "eventual",
             Algorithm::Locks => "locks",
+            Algorithm::LocksUnfenced => "locks-unfenced",
             Algorithm::Saga => "saga",
             Algorithm::Balancer => "balancer",
             Algorithm::Archive => "archive",
@@ -99,6 +103,7 @@ impl Algorithm {
             Algorithm::ThreePhaseClassic => {
                 Some("the time-out rule lets the two sides of a partition decide differently")
             }
+            Algorithm::LocksUnfenced => Some("a holder whose lease has run out can still write"),
             _ => None,
         }
     }
@@ -110,6 +115,7 @@ impl Algorithm {
             Algorithm::Redis
             | Algorithm::ZooKeeper
             | Algorithm::Locks
+            | Algorithm::LocksUnfenced
             | Algorithm::Saga
             | Algorithm::Balancer
             | Algorithm::Archive
@@ -128,7 +134,7 @@ impl Algorithm {
             Algorithm::Redis => &shard::INVARIANTS,
             Algorithm::ZooKeeper => &ensemble::INVARIANTS,
             Algorithm::Eventual => &eventual::INVARIANTS,
-            Algorithm::Locks => &locks::INVARIANTS,
+            Algorithm::Locks | Algorithm::LocksUnfenced => &locks::INVARIANTS,
             Algorithm::Saga => &sagas::INVARIANTS,
             Algorithm::Balancer => &balancer::INVARIANTS,
             Algorithm::Archive => &archive::INVARIANTS,
@@ -147,7 +153,7 @@ impl Algorithm {
             Algorithm::Redis => shard::figures(statistics),
             Algorithm::ZooKeeper => ensemble::figures(statistics),
             Algorithm::Eventual => eventual::figures(statistics),
-            Algorithm::Locks => locks::figures(statistics),
+            Algorithm::Locks | Algorithm::LocksUnfenced => locks::figures(statistics),
             Algorithm::Saga => sagas::figures(statistics),
             Algorithm::Balancer => balancer::figures(statistics),
             Algorithm::Archive => archive::figures(statistics),
@@ -166,7 +172,7 @@ impl Algorithm {
             | Algorithm::TwoPhaseClassic
             | Algorithm::ThreePhaseClassic => &["write"],
             Algorithm::Eventual => &["write", "read"],
-            Algorithm::Locks => &["lock"],
+            Algorithm::Locks | Algorithm::LocksUnfenced => &["lock"],
             Algorithm::Saga => &["saga"],
             _ => &[],
         }
@@ -190,12 +196,18 @@ impl Algorithm {
                 | Algorithm::Archive
                 | Algorithm::TxRecovery
         );
-        let is_replicated = matches!(self, Algorithm::Redis | Algorithm::ZooKeeper | Algorithm::Locks);
+        let is_replicated = matches!(
+            self,
+            Algorithm::Redis | Algorithm::ZooKeeper | Algorithm::Locks | Algorithm::LocksUnfenced
+        );
         let is_eventual = self == Algorithm::Eventual;
         match fault {
             Fault::Wipe { .. } => is_eventual,
             Fault::Member { change: MemberChange::Add | MemberChange::Remove, .. } => {
                 is_eventual || self == Algorithm::Balancer
+            }
+            Fault::Operator { action, .. } => {
+                self == Algorithm::Balancer && balancer::weight_of(action).is_some()
             }
             Fault::Request { request, .. } => self.requests().contains(&request.kind()),
             Fault::Crash { rot, .. } => *rot == 0,

@@ -2,7 +2,8 @@
 //!
 //! In each round the same users send one request each, in a new order. The gateway sends every request once for each policy, so the
 //! policies meet the same users and the same faults. Only the messages of `ring` are traced. Before a round, the gateway learns the
-//! members and looks at their true state, in place of the registry and its health checks.
+//! members and looks at their true state, in place of the registry and its health checks. Backends have the weight 1, until a
+//! schedule says `operator n2 do=weight-3`.
 
 mod round;
 
@@ -36,16 +37,20 @@ const REQUEST_GAP: Duration = Duration::from_millis(15);
 /// How long a backend works on a request, however many it has.
 const SERVICE_TIME: Duration = Duration::from_millis(60);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// A round has too few users to show a greater difference.
+const WEIGHT_MAX: u32 = 100;
 
 pub(crate) struct Balancer {
     options: Options,
     /// The registered backends.
     members: BTreeSet<NodeId>,
+    /// The weights that a schedule has set.
+    weights: BTreeMap<NodeId, u32>,
     /// `None` while the gateway is down.
     gateway: Option<Gateway>,
     rounds_begun: u64,
-    /// For each user, the backend that the ring last chose, and those that it could choose from.
-    last_choices: BTreeMap<usize, (NodeId, BTreeSet<NodeId>)>,
+    /// For each user, the backend that the ring last chose, and those that it could choose from, with their weights.
+    last_choices: BTreeMap<usize, (NodeId, BTreeMap<NodeId, u32>)>,
     violation: Option<Violation>,
     has_clients: bool,
 }
@@ -53,7 +58,8 @@ pub(crate) struct Balancer {
 struct Gateway {
     /// In the order of [`Policy::ALL`].
     pools: Vec<Pool<NodeId>>,
-    healthy: BTreeSet<NodeId>,
+    /// The healthy members, with their weights.
+    healthy: BTreeMap<NodeId, u32>,
     /// The rounds that still have requests to send or to finish.
     rounds: BTreeMap<u64, Round>,
     in_flight: BTreeMap<RequestId, (Ticket, Time)>,
@@ -91,6 +97,7 @@ impl System for Balancer {
         Balancer {
             options,
             members: env.nodes().skip(1).collect(),
+            weights: BTreeMap::new(),
             gateway: None,
             rounds_begun: 0,
             last_choices: BTreeMap::new(),
@@ -122,7 +129,7 @@ impl System for Balancer {
             let pools = Policy::ALL.map(pool).into();
             self.gateway = Some(Gateway {
                 pools,
-                healthy: BTreeSet::new(),
+                healthy: BTreeMap::new(),
                 rounds: BTreeMap::new(),
                 in_flight: BTreeMap::new(),
             });
@@ -144,6 +151,15 @@ impl System for Balancer {
         };
         if has_changed {
             self.trace_role(env, node);
+        }
+    }
+
+    fn operate(&mut self, env: &mut Env, node: NodeId, action: &str) {
+        if let Some(weight) = weight_of(action).filter(|_| node != GATEWAY) {
+            self.weights.insert(node, weight);
+            env.record(node, Kind::Extension("weight".into()), || {
+                Details::none().field("weight", u64::from(weight))
+            });
         }
     }
 
@@ -225,7 +241,8 @@ impl Balancer {
         for node in env.nodes().skip(1) {
             let is_linked = !env.network.is_cut((GATEWAY, node)) && !env.network.is_cut((node, GATEWAY));
             let is_healthy = is_linked && env.is_up(node) && env.machine(node).paused_until <= env.now();
-            let member = Member { healthy: is_healthy, ..Member::new(format!("n{}", node.0), 1) };
+            let weight = self.weights.get(&node).copied().unwrap_or(1);
+            let member = Member { healthy: is_healthy, ..Member::new(format!("n{}", node.0), weight) };
             planted!(IgnoresHealthChecks in self.options => let member = Member { healthy: true, ..member });
             let gateway = self.gateway();
             for pool in &mut gateway.pools {
@@ -235,8 +252,11 @@ impl Balancer {
                 }
             }
             let is_usable = is_healthy && members.contains(&node);
-            let is_news =
-                if is_usable { gateway.healthy.insert(node) } else { gateway.healthy.remove(&node) };
+            let is_news = if is_usable {
+                gateway.healthy.insert(node, weight).is_none()
+            } else {
+                gateway.healthy.remove(&node).is_some()
+            };
             if is_news {
                 let details = || Details::named(if is_usable { "added" } else { "removed" }).peer(node);
                 env.record(GATEWAY, Kind::Extension("pool".into()), details);
@@ -260,10 +280,11 @@ impl Balancer {
         self.violation = self.violation.take().or(verdict.err());
     }
 
-    /// On the ring, a user moves only to a backend that has come, or from one that has gone.
+    /// On the ring, a user moves only to a backend that has come or gained weight, or from one that has gone or lost weight.
     fn check_choice(&mut self, env: &mut Env, request: RequestId, backend: NodeId) -> Result<(), Violation> {
         let (healthy, policy) = (self.gateway().healthy.clone(), Policy::ALL[request.policy]);
-        if !healthy.contains(&backend) {
+        if !healthy.contains_key(&backend) {
+            let healthy = healthy.keys();
             let detail = format!("{policy} chose {backend:?}, although only {healthy:?} are healthy members");
             return Err(Violation { check: UNHEALTHY_GETS_NOTHING, detail });
         }
@@ -273,7 +294,10 @@ impl Balancer {
             && before != backend
         {
             env.statistics.increase("moved", 1);
-            if healthy.contains(&before) && healthy_before.contains(&backend) {
+            // A backend that is absent has less than any weight.
+            let has_lost = healthy.get(&before) < healthy_before.get(&before);
+            let has_gained = healthy.get(&backend) > healthy_before.get(&backend);
+            if !has_lost && !has_gained {
                 let detail = format!(
                     "user {} moved from {before:?} to {backend:?}, although both were there all along",
                     request.user
@@ -316,6 +340,11 @@ impl Traced for Message {
         let (Message::Request(request) | Message::Response(request)) = self;
         Policy::ALL[request.policy] == Policy::Ring
     }
+}
+
+/// The weight in an operator's action such as `weight-3`.
+pub(crate) fn weight_of(action: &str) -> Option<u32> {
+    action.strip_prefix("weight-")?.parse().ok().filter(|weight| (1..=WEIGHT_MAX).contains(weight))
 }
 
 /// One user's request, once for each policy.

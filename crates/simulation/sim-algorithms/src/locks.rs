@@ -1,7 +1,7 @@
 //! The lock scenario: the etcd machine on Raft, with the server's lease clock and its rule for who holds a lock.
 //!
 //! Each node also runs a program that asks for the lock `job`, and writes the key `report` under its fence while it believes that
-//! it holds the lock. A fault of a node is a fault of its program too.
+//! it holds the lock. A fault of a node is a fault of its program too. In `locks-unfenced`, the write does not compare the fence.
 
 mod client;
 mod leases;

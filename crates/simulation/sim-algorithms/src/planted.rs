@@ -39,8 +39,6 @@ pub enum Planted {
     LeaseNeverExpires,
     /// A Redis replica executes commands at its own time instead of the entry's.
     AppliesByLocalClock,
-    /// A lock's holder writes without comparing its fence.
-    UnguardedWrites,
     /// The first waiter of a lock takes itself for the holder.
     FirstWaiterHolds,
     /// A saga's service carries out an action that arrives after its compensation.

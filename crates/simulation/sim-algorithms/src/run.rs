@@ -41,7 +41,9 @@ pub fn run(options: &Options, seed: u64, recorder: Recorder) -> Report {
         Algorithm::Redis => run_system::<Group<Frontend>>(options, seed, recorder),
         Algorithm::ZooKeeper => run_system::<Group<Member>>(options, seed, recorder),
         Algorithm::Eventual => run_system::<Eventual>(options, seed, recorder),
-        Algorithm::Locks => run_system::<Group<locks::Client>>(options, seed, recorder),
+        Algorithm::Locks | Algorithm::LocksUnfenced => {
+            run_system::<Group<locks::Client>>(options, seed, recorder)
+        }
         Algorithm::Saga => run_system::<Sagas>(options, seed, recorder),
         Algorithm::Balancer => run_system::<Balancer>(options, seed, recorder),
         Algorithm::Archive => run_system::<Archive>(options, seed, recorder),
@@ -70,7 +72,7 @@ pub fn schedule_of(options: &Options, seed: u64) -> Schedule {
         Algorithm::Redis => replicated::schedule::<Frontend>(seed, nodes),
         Algorithm::ZooKeeper => replicated::schedule::<Member>(seed, nodes),
         Algorithm::Eventual => eventual::schedule(seed, nodes),
-        Algorithm::Locks => replicated::schedule::<locks::Client>(seed, nodes),
+        Algorithm::Locks | Algorithm::LocksUnfenced => replicated::schedule::<locks::Client>(seed, nodes),
         Algorithm::Saga => sagas::schedule(seed, nodes),
         Algorithm::Balancer => balancer::schedule(seed, nodes),
         Algorithm::Archive => archive::schedule(seed, nodes),

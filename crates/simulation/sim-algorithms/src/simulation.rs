@@ -50,6 +50,9 @@ pub(crate) trait System: Sized {
     /// Adds or removes a member. Called only if the algorithm supports the fault.
     fn change_member(&mut self, _: &mut Env<Self>, _: NodeId, _: MemberChange) {}
 
+    /// Carries out an operator's action. Called only if the algorithm supports it.
+    fn operate(&mut self, _: &mut Env<Self>, _: NodeId, _: &str) {}
+
     /// Makes a request at a running node. Called only for those that the algorithm lists.
     fn request(&mut self, _: &mut Env<Self>, _: NodeId, _: Scheduled) {}
 
@@ -288,6 +291,11 @@ impl<S: System> Simulation<S> {
             Fault::Member { who, change } => {
                 for node in self.resolve(who) {
                     self.system.change_member(&mut self.env, node, change);
+                }
+            }
+            Fault::Operator { who, action } => {
+                for node in self.resolve(who) {
+                    self.system.operate(&mut self.env, node, &action);
                 }
             }
             Fault::Pause { who } => self.change(who, |machine| {

@@ -146,11 +146,11 @@ pub enum Fault {
         /// What shall become of it.
         change: MemberChange,
     },
-    /// `operator WHO do=ACTION`: a procedure that only the whole server has, such as a drain or a backup.
+    /// `operator WHO do=ACTION`: a procedure of one scenario, such as the whole server's drain or the balancer's change of a weight.
     Operator {
         /// Whom it is about.
         who: Target,
-        /// Its name, which the simulator of the server defines.
+        /// Its name, which that scenario defines.
         action: String,
     },
     /// `transfer WHO`: the operator asks the leader to let this node lead; `all` leaves the choice to the leader.

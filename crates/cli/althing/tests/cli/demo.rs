@@ -10,16 +10,16 @@ use crate::process::{PROGRAM, command, failure_of, stdout_of};
 fn topics_are_listed_and_found() {
     assert!(stdout_of(&["demo"]).lines().any(|line| line.starts_with("sagas ")));
     assert!(stdout_of(&["demo", "Saga"]).contains("cancelled the hotel"));
+    assert_eq!(stdout_of(&["demo", "two-phase", "commit"]), stdout_of(&["demo", "2pc"]));
     assert!(failure_of(&["demo", "cooking"]).contains("althing demo lists the topics"));
 }
 
 #[test]
-fn a_seed_chooses_the_run() {
-    for topic in ["balancing", "caches"] {
-        let with = |seed| stdout_of(&["demo", topic, "--seed", seed]);
-        assert_eq!(with("1"), stdout_of(&["demo", topic]));
-        assert_ne!(with("1"), with("2"));
-    }
+fn a_seed_chooses_the_run_unless_the_text_tells_of_one() {
+    let with = |seed| stdout_of(&["demo", "caches", "--seed", seed]);
+    assert_eq!(with("1"), stdout_of(&["demo", "caches"]));
+    assert_ne!(with("1"), with("2"));
+    assert!(failure_of(&["demo", "paxos", "--seed", "2"]).contains("#guide=paxos"));
     assert!(failure_of(&["demo", "failover", "--seed", "2"]).contains("real members"));
 }
 

@@ -4,7 +4,7 @@
 
 use std::ops::RangeInclusive;
 
-use event_schema::{Event, Value};
+use event_schema::{Event, Kind, Value};
 
 use super::log::Log;
 use super::run::{Run, field};
@@ -49,7 +49,15 @@ impl<'a> Message<'a> {
                 (own_name.unwrap_or(name), format!("{epoch}, {}", self.entries()?))
             }
             "Appended" => (name, format!("{epoch}, slot {}", self.number("matched")?)),
-            "Rejected" => (name, format!("my log ends at slot {}", self.number("hint")?)),
+            "Rejected" if self.number("hint")? < self.number("prev")? => {
+                (name, format!("my log ends at slot {}", self.number("hint")?))
+            }
+            "Rejected" => {
+                (name, format!("my slot {} is of {}", self.number("hint")?, self.epoch("hint_epoch")?))
+            }
+            "HeartbeatAck" => {
+                ("Rejected", format!("I have promised {epoch} to n{}", self.preferred_proposer()?))
+            }
             "Commit" => (name, format!("slot {}", self.number("commit")?)),
             _ => return None,
         })
@@ -71,7 +79,11 @@ impl<'a> Message<'a> {
                 format!("vote for {}, {}", self.word_after("choice: Some(")?, self.zxid()?)
             }
             "Vote" => {
-                let answer = if self.word_after("granted: ")? == "true" { "yes" } else { "no" };
+                let answer = match (self.word_after("granted: ")?, self.newer_entry()) {
+                    ("true", _) => "yes".to_owned(),
+                    (_, Some(entry)) => format!("no: my last entry is newer, {entry}"),
+                    (_, None) => "no".to_owned(),
+                };
                 format!("{pre}{}, {answer}", self.epoch("term")?)
             }
             "Prepare" => self.epoch("ballot")?,
@@ -100,6 +112,33 @@ impl<'a> Message<'a> {
             "ViewChange" | "NewView" => Some((name, format!("view {view}"))),
             _ => None,
         }
+    }
+
+    /// The message on whose arrival this one was sent.
+    fn question(&self) -> Option<Message<'a>> {
+        let events = &self.run.events;
+        let arrival =
+            events.iter().find(|event| Some(event.id) == self.event.cause && event.kind == Kind::Deliver)?;
+        let event =
+            events.iter().find(|event| event.message == arrival.message && event.kind == Kind::Send)?;
+        let Value::Text(content) = field(event, "text") else { return None };
+        Some(Message { run: self.run, event, content })
+    }
+
+    /// The voter's last entry, if it is newer than the candidate's.
+    fn newer_entry(&self) -> Option<String> {
+        let request = self.question()?;
+        let log = Log::of(self.run, self.event.node?, self.event.at)?;
+        let (slot, entry) = log.entries.last_key_value()?;
+        let is_newer = (entry.epoch, *slot) > (request.number("last_term")?, request.number("last")?);
+        is_newer.then(|| format!("{}, slot {slot}", self.run.terms.epoch(entry.epoch)))
+    }
+
+    /// An acceptor refuses a ballot by answering with its own, such as `e2.3`, whose second number is the proposer.
+    fn preferred_proposer(&self) -> Option<&'a str> {
+        let ballot = self.content.split_once(" epoch: ")?.1.split(',').next()?;
+        let is_refusal = !self.question()?.content.contains(&format!(": {ballot},"));
+        ballot.split_once('.').map(|(_, proposer)| proposer).filter(|_| is_refusal)
     }
 
     fn accepted(&self) -> Option<String> {

@@ -34,6 +34,8 @@ use run::Run;
 /// In characters.
 const WIDTH: usize = 100;
 const INDENT: &str = "   ";
+/// The exit code of a bad command line.
+const USAGE: u8 = 2;
 
 /// A topic, played.
 struct Demo {
@@ -75,7 +77,7 @@ impl Topic {
     /// Plays it with `seed`, or else with its own, and prints it. Succeeds unless it shows a bug.
     ///
     /// # Errors
-    /// A run with the guide's own seed lacks something that the guide tells of.
+    /// A guide is given a seed, or its run lacks something that it tells of.
     pub fn show(self, seed: Option<u64>) -> Outcome {
         let demo = self.play(seed)?;
         output::line(demo.text)?;
@@ -84,7 +86,13 @@ impl Topic {
 
     fn play(self, seed: Option<u64>) -> Result<Demo, Failure> {
         match self.0 {
-            Source::Guide(guide) => play(&guide.with_seed(seed), &|_| {}),
+            Source::Guide(guide) if seed.is_some() => Err(Failure::new(format_args!(
+                "the demo of {} tells the story of one run, so it takes no --seed",
+                guide.topic
+            ))
+            .next(format_args!("althing lab, then {}, plays it with any seed", address_of(&guide)))
+            .exit_code(USAGE)),
+            Source::Guide(guide) => play(&guide, &|_| {}),
             Source::Component(component) => Ok(component.play(seed)),
         }
     }
@@ -104,24 +112,15 @@ fn play(guide: &Guide, adjust: &dyn Fn(&mut Subject)) -> Result<Demo, Failure> {
     let failed = steps.iter().filter_map(|(_, own)| own.as_ref()).filter(|run| run.violation().is_some());
     let others: Vec<&Run> = second.iter().chain(failed).collect();
     let violated = first.violation().map(|event| &*event.name);
-    // Another seed may spare a protocol the failure that the guide was written to show.
-    let is_spared = violated.is_none() && guide.written_for.is_some();
-    let is_as_expected = (violated == guide.violates.as_deref() || is_spared)
-        && others.iter().all(|run| run.violation().is_none());
+    let is_as_expected =
+        violated == guide.violates.as_deref() && others.iter().all(|run| run.violation().is_none());
 
     let mut paragraphs = vec![format!("{}.\n{}", guide.summary, wrap(&legend(guide, &first), ""))];
-    if let Some(own) = &guide.written_for {
-        let note = format!(
-            "The text tells of the run with seed {own}. These lines are from seed {}, so names, times and events can differ from it.",
-            guide.flags["seed"]
-        );
-        paragraphs.push(wrap(&note, ""));
-    }
     if is_as_expected {
         for (number, (step, own)) in (1..).zip(&steps) {
             paragraphs.push(match own {
-                Some(own) => tell(guide, number, step, own, None)?,
-                None => tell(guide, number, step, &first, second.as_ref())?,
+                Some(own) => tell(number, step, own, None)?,
+                None => tell(number, step, &first, second.as_ref())?,
             });
         }
     } else {
@@ -129,13 +128,13 @@ fn play(guide: &Guide, adjust: &dyn Fn(&mut Subject)) -> Result<Demo, Failure> {
     }
     let mut ending: Vec<String> =
         [&first].into_iter().chain(others).map(|run| wrap(&verdict::of(run), INDENT)).collect();
-    ending.push(format!(
-        "To change the run: `althing lab`, then http://127.0.0.1:{}/#guide={}",
-        crate::PORT,
-        guide.name
-    ));
+    ending.push(format!("To change the run: `althing lab`, then {}", address_of(guide)));
     paragraphs.push(ending.join("\n"));
     Ok(Demo { text: paragraphs.join("\n\n"), is_as_expected })
+}
+
+fn address_of(guide: &Guide) -> String {
+    format!("http://127.0.0.1:{}/#guide={}", crate::PORT, guide.name)
 }
 
 fn legend(guide: &Guide, run: &Run) -> String {
@@ -149,20 +148,12 @@ fn legend(guide: &Guide, run: &Run) -> String {
     }
 }
 
-fn tell(
-    guide: &Guide,
-    number: usize,
-    step: &Step,
-    first: &Run,
-    second: Option<&Run>,
-) -> Result<String, Failure> {
+fn tell(number: usize, step: &Step, first: &Run, second: Option<&Run>) -> Result<String, Failure> {
     let mut rows = Vec::new();
     for (run, excerpt) in [(Some(first), &step.print), (second, &step.versus_print)] {
         let (Some(run), Some(excerpt)) = (run, excerpt) else { continue };
         let mut lines = events::select(run, excerpt, step.at);
-        if guide.written_for.is_none() {
-            events::check(run, excerpt, step.at, &lines)?;
-        }
+        events::check(run, excerpt, step.at, &lines)?;
         if let Some(view) = &excerpt.state {
             lines.extend(state::lines(run, view, run::time(step.at)));
         }
@@ -174,12 +165,7 @@ fn tell(
 
 fn paragraph(number: usize, title: &str, text: &str, rows: &[[String; 4]]) -> String {
     let mut text = wrap(&format!("{number}. {title}. {text}"), INDENT);
-    let lines = if rows.is_empty() {
-        vec!["(nothing of this happened in this run)".to_owned()]
-    } else {
-        line::align(rows)
-    };
-    for line in lines {
+    for line in line::align(rows) {
         text.push_str(&format!("\n{INDENT}│ {line}"));
     }
     text

@@ -23,6 +23,19 @@ pub fn lines(run: &Run, view: &View, at: Time) -> Vec<Line> {
         View::Vectors => by_node(run, at, is_replica, &|event| {
             Some(format!("{}, vector {}", cart(event), field(event, "vector")))
         }),
+        View::Siblings => {
+            let replicas = run.latest(at, is_replica);
+            let siblings = replicas.into_iter().flat_map(|(node, event)| {
+                list(field(event, "siblings")).iter().filter_map(move |sibling| {
+                    let [value, vector, context] = list(sibling) else { return None };
+                    Some(Line::new(
+                        node_name(node),
+                        format!("{value}: vector {vector}, written with context {context}"),
+                    ))
+                })
+            });
+            siblings.collect()
+        }
         View::Hashes => {
             by_node(run, at, is_replica, &|event| Some(format!("leaf hashes {}", field(event, "hashes"))))
         }

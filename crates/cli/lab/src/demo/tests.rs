@@ -19,10 +19,29 @@ fn every_demo_ends_as_its_guide_expects_and_fits_a_screen() {
 }
 
 #[test]
-fn every_demo_plays_with_another_seed() {
+fn only_a_demo_whose_text_holds_for_any_run_takes_a_seed() {
     for topic in Topic::all() {
-        let Demo { text, is_as_expected } = topic.play(Some(u64::MAX)).unwrap();
-        assert!(is_as_expected && text.contains(&u64::MAX.to_string()), "{text}");
+        let is_guide = matches!(topic.0, Source::Guide(_));
+        match topic.play(Some(u64::MAX)) {
+            Ok(Demo { text, is_as_expected }) => {
+                assert!(!is_guide && is_as_expected && text.contains(&u64::MAX.to_string()), "{text}");
+            }
+            Err(failure) => assert!(is_guide && failure.what().contains("takes no --seed")),
+        }
+    }
+}
+
+#[test]
+fn the_steps_of_one_run_never_go_back_in_time() {
+    for guide in Guide::all() {
+        let run = Run::simulate(&guide, &guide.flags["protocol"], &guide.faults, &|_| {}).unwrap();
+        let steps = guide.steps.iter().filter(|step| step.faults.is_none());
+        let excerpts = steps.filter_map(|step| Some(events::select(&run, step.print.as_ref()?, step.at)));
+        let times: Vec<f64> = excerpts
+            .flat_map(line::merge)
+            .map(|line| line.cells("")[1].trim_end_matches('s').parse().unwrap())
+            .collect();
+        assert!(times.is_sorted(), "{}: {times:?}", guide.topic);
     }
 }
 

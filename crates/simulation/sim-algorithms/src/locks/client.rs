@@ -25,9 +25,9 @@ use types::{NodeId, Time, planted};
 use super::leases::{Leases, Message, TTL_SECONDS};
 use super::oracle::{self, GuardedWrite, Oracle};
 use super::{IN_MEMORY, LOCK, Machine, REPORT, queue_of};
-use crate::Options;
 use crate::environment::Scheduled;
 use crate::replicated::{self, Applied, Checks, Service, Timer};
+use crate::{Algorithm, Options};
 
 const TICK: Duration = Duration::from_millis(50);
 const TTL: Duration = Duration::from_secs(TTL_SECONDS.unsigned_abs());
@@ -224,8 +224,8 @@ impl Client {
             *write_at = cx.now.mono + WRITE_INTERVAL;
             let target = CompareTarget::Create(fence);
             let guard = Compare { key, range_end: Bytes::new(), result: CompareResult::Equal, target };
-            let compare = vec![guard];
-            planted!(UnguardedWrites in cx.options => let compare = Vec::new());
+            let compare =
+                if cx.options.algorithm == Algorithm::LocksUnfenced { Vec::new() } else { vec![guard] };
             let value = GuardedWrite { writer: cx.id, fence }.value();
             oracle::note(cx, "writes", |event| event.field("fence", fence));
             replica.propose(

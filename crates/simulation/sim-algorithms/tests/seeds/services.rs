@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use sim_algorithms::Algorithm::{Balancer, Eventual, Locks, Saga, ThreePhase, TwoPhase, TwoPhaseClassic};
+use sim_algorithms::Algorithm::{
+    Balancer, Eventual, Locks, LocksUnfenced, Saga, ThreePhase, TwoPhase, TwoPhaseClassic,
+};
 use sim_algorithms::{Algorithm, Options, Planted};
 use sim_kernel::schedule::REQUEST_KEYS;
 
@@ -25,6 +27,13 @@ fn the_fence_refuses_a_paused_holder() {
 }
 
 #[test]
+fn without_fences_a_paused_holder_overwrites_its_successor() {
+    assert_eq!(failed_check(&scripted(LocksUnfenced, PAUSED_HOLDER), 0), Some("FencesRise"));
+    let takes_turns = "at 2s for 1s lock n2\nat 2500ms for 1s lock n3";
+    assert_eq!(failed_check(&scripted(LocksUnfenced, takes_turns), 0), None);
+}
+
+#[test]
 fn sagas_hold_while_calls_time_out_and_repeat() {
     let statistics = run_seeds(&Options::new(Saga), 40);
     for key in ["succeed", "failed", "timeouts", "repeated"] {
@@ -38,12 +47,17 @@ fn balancing_holds_while_backends_come_and_go() {
 }
 
 #[test]
+fn a_change_of_weight_moves_only_the_users_of_that_backend() {
+    let faults = "at 2500ms for 0s operator n2 do=weight-3\nat 5500ms for 0s operator n2 do=weight-1";
+    assert!(figure(Balancer, &run_seeds(&scripted(Balancer, faults), 1), "moved") >= 10.0);
+}
+
+#[test]
 fn the_checks_catch_their_planted_bugs() {
     // The actions stay in the network until the saga has timed out and is compensated.
     let late_action =
         "at 900ms for 200ms storm n1>n2 delay=8s\nat 1s for 0s saga n1\nat 1100ms for 3800ms cut n2>n1";
     for (bug, algorithm, faults, check) in [
-        (Planted::UnguardedWrites, Locks, PAUSED_HOLDER, "FencesRise"),
         (Planted::FirstWaiterHolds, Locks, PAUSED_HOLDER, "QueueOrder"),
         (Planted::NoBarrier, Saga, late_action, "AllOrNothing"),
         (Planted::ForkIgnored, Saga, "at 1s for 0s saga n1", "AllOrNothing"),

@@ -10,7 +10,7 @@ use types::{NodeId, Time};
 use super::{Env, Eventual, Process, Timer};
 use crate::environment::index;
 use crate::eventual::inspector::values_of;
-use crate::eventual::workload::Call;
+use crate::eventual::workload::{CART, Call};
 
 /// The client's request in progress.
 pub(super) struct Pending {
@@ -86,6 +86,9 @@ impl Eventual {
             }
         });
         self.oracle.on_sent(node, &call);
+        if let (Some(inspector), CART, Some(value)) = (&mut self.inspector, call.key, &call.adds) {
+            inspector.on_write(node, value.clone());
+        }
         let request = call.request();
         self.process(node).pending = Some(Pending { number, call, began: env.now(), is_scheduled });
         self.step(env, node, |core, now| core.submit(now, RequestId(number), request));
@@ -99,6 +102,9 @@ impl Eventual {
                 let verdict = self.on_answer(env, &pending, &response);
                 self.violation = self.violation.take().or(verdict.err());
                 self.hosts[index(node)].client.learn(pending.call.key, &response);
+                if let (Some(inspector), CART) = (&mut self.inspector, pending.call.key) {
+                    inspector.on_answer(node, &response.record);
+                }
                 match pending.is_scheduled && pending.call.update.is_none() {
                     true => Details::named("ok").field("values", values_of(&response.record)),
                     false => Details::named("ok"),
