@@ -18,6 +18,12 @@ use super::{Outcome, Pool, Ticket};
 const NEVER: Time = Time(u64::MAX);
 
 impl<T> Pool<T> {
+    /// The backends that were ejected and are not back in service, including those that wait for a trial.
+    pub fn ejected(&self) -> impl Iterator<Item = &T> {
+        let all = self.backends.iter().zip(&self.targets);
+        all.filter(|(backend, _)| backend.outlier.trials_left > 0).filter_map(|(_, target)| target.as_ref())
+    }
+
     /// Returns how many backends the outcome ejected.
     pub(super) fn judge(&mut self, now: Time, slot: usize, ticket: Ticket, outcome: Outcome) -> usize {
         let Some(config) = self.config.outlier else { return 0 };

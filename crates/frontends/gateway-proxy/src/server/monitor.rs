@@ -80,6 +80,8 @@ pub struct RouteStatus {
     pub retries: u64,
     /// The backends and the breaker of each pool.
     pub pools: Vec<(Census, BreakerState)>,
+    /// The service and the address of each ejected backend. A fixed backend has no service.
+    pub ejected: Vec<(String, String)>,
 }
 
 impl Collector for Monitor {
@@ -223,6 +225,7 @@ impl Monitor {
             errors: in_class(&route.stats.requests.total(), 5),
             retries: route.stats.retries.get(),
             pools: route.upstreams().map(|upstream| upstream.status()).collect(),
+            ejected: route.upstreams().flat_map(|upstream| upstream.ejected()).collect(),
         };
         table.by_name.iter().map(|(name, route)| status(name, route)).collect()
     }
@@ -341,7 +344,7 @@ fn stuck_backend(name: &str, route: &ActiveRoute) -> Option<Condition> {
         if others.is_empty() { String::new() } else { format!(", and {} more are stuck", others.len()) };
     let cause = format!("the backend {address} of route {name} {first}{others}");
     let advice = "look at its log, or restart it; no health check has noticed";
-    Some(Condition::warning("backend_stuck", cause, advice).for_readers(
+    Some(Condition::warning("backend_stuck", cause, advice).failing_route(name).for_readers(
         "routes",
         name,
         "a backend of a route is stuck",

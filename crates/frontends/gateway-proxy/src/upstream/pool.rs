@@ -217,6 +217,12 @@ impl Upstream {
         (state.pool.census(now()), state.breaker.as_ref().map_or(BreakerState::Closed, Breaker::state))
     }
 
+    /// The service and the address of each backend that is ejected.
+    pub(crate) fn ejected(&self) -> Vec<(String, String)> {
+        let state = lock(&self.state);
+        state.pool.ejected().map(|backend| (self.service.clone(), backend.authority.clone())).collect()
+    }
+
     /// The addresses of the backends that hang or fail while others answer.
     pub(crate) fn stuck(&self) -> Vec<(String, Stuck)> {
         lock(&self.state)

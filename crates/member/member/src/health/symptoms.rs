@@ -107,6 +107,7 @@ fn failing(service: &str, recent: &[Report]) -> Option<Condition> {
             format_args!("{failed} of the last {} {service} requests failed{mostly}", all.max(failed)),
             "the errors that clients get, the other findings and the member's log name the cause",
         )
+        .about("protocol", service)
     })
 }
 
@@ -130,6 +131,7 @@ fn slow(service: &str, recent: &[Report], limit: Duration) -> Option<Condition> 
                 "althing operations --protocol {service} names the slow operations, their clients and their traces"
             ),
         )
+        .about("protocol", service)
     })
 }
 

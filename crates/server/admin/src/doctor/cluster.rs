@@ -8,6 +8,7 @@ use super::peer_tests;
 use super::problems::{
     CONDITION, DISKS_HUNG, DISKS_SLOW, INODES_SHORT, LINKS_BROKEN, MEMBERS_DOWN, PROCESSES_PAUSED,
 };
+use super::scope::Scope;
 use client::{CallError, Cause};
 use report::escape::shell_word;
 use report::output::size;
@@ -23,7 +24,7 @@ pub const QUOTA_USED_MAX: f64 = 0.8;
 const FREE_SPACE: &str = "delete keys, then althing compact REVISION and althing defrag --cluster";
 
 /// The key of the findings about the quota of `default`.
-const QUOTA_REACHED: &str = "quota reached";
+pub const QUOTA_REACHED: &str = "quota reached";
 
 /// What to do when members hold different states.
 const REPLACE_DIVERGED: &str =
@@ -255,10 +256,11 @@ fn of_condition(facts: &Facts, member: &Member, condition: &Condition) -> Findin
     let (finding, thing) = match (subject, keyspace) {
         (Some(subject), _) => (finding.concerning(&subject.kind, &subject.id), subject.id.as_str()),
         (None, Some(keyspace)) => (finding.concerning("keyspace", keyspace), keyspace.as_str()),
-        (None, None) => (finding.concerning_member(member), ""),
+        (None, None) => (finding.concerning_member(member), route.as_deref().unwrap_or_default()),
     };
     let has = |name: &str| member.state.iter().flat_map(|it| &it.told.conditions).any(|it| it.name == name);
     let loses_packets = facts.answering().any(|(_, state)| !state.told.large_packets_lost_from.is_empty());
+    let scope = Scope::of_symptom(facts, member, condition);
     let origin = match name.as_str() {
         "disk_hung" => Origin::Shared(DISKS_HUNG.to_owned()),
         "inodes_short" => Origin::Shared(INODES_SHORT.to_owned()),
@@ -270,7 +272,7 @@ fn of_condition(facts: &Facts, member: &Member, condition: &Condition) -> Findin
         "replica_stalled" | "replica_stuck" if has("disk_hung") => Origin::EffectOf(DISKS_HUNG),
         "replica_stalled" | "replica_stuck" if has("disk_slow") => Origin::EffectOf(DISKS_SLOW),
         "replica_stalled" | "requests_failing" | "operation_failing" | "requests_waiting"
-            if loses_packets =>
+            if loses_packets && scope.needs_members() =>
         {
             Origin::EffectOf(LINKS_BROKEN)
         }
@@ -278,13 +280,14 @@ fn of_condition(facts: &Facts, member: &Member, condition: &Condition) -> Findin
         "route_without_instance" | "service_without_instance" => Origin::Shared(format!("service {thing}")),
         "replica_cut_off" | "replicas_missing" => Origin::Unreachable,
         "gossip_member_unseen" if loses_packets => Origin::EffectOf(LINKS_BROKEN),
-        "requests_failing" | "operation_failing" | "requests_waiting" | "requests_slow" => Origin::AnyOutage,
+        "requests_failing" | "operation_failing" | "requests_waiting" | "requests_slow" => Origin::Symptom,
         "requests_rejected" => Origin::Shared(format!("{thing} {advice}")),
         _ => Origin::Shared(format!("{name} {thing}")),
     };
     Finding {
         severity: Some(*severity),
         origin,
+        scope,
         route: route.clone(),
         condition: Some(name.clone()),
         ..finding

@@ -11,6 +11,7 @@ use serving::health::Severity;
 use super::endpoints::{Endpoint, Identity};
 use super::peer_tests::AskedTest;
 use super::ports::TriedPort;
+use super::scope::Scope;
 
 /// Everything that findings follow from.
 #[derive(Clone, Debug)]
@@ -142,6 +143,7 @@ pub struct Finding {
     pub severity: Option<Severity>,
     pub(super) origin: Origin,
     pub(super) subject: Option<Subject>,
+    pub(super) scope: Scope,
     /// The gateway's route that fails because of it.
     pub(super) route: Option<String>,
     /// The name of the condition that it reports.
@@ -159,8 +161,8 @@ pub enum Origin {
     EffectOf(&'static str),
     /// It follows from members that are down, from broken or lossy links, from disks that hang or from a lack of CPU, if there are any.
     Unreachable,
-    /// Any outage can cause it.
-    AnyOutage,
+    /// Requests fail, wait or are slow. It follows from the outage that touches the same requests, if exactly one does.
+    Symptom,
 }
 
 /// The thing that a finding is about, for a link to it.
@@ -208,6 +210,7 @@ impl Finding {
             severity: None,
             origin: Origin::Own,
             subject: None,
+            scope: Scope::default(),
             route: None,
             condition: None,
         }

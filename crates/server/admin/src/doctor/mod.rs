@@ -29,6 +29,7 @@ mod problems;
 mod replacing;
 mod root_causes;
 mod routes;
+mod scope;
 mod settings;
 mod starts;
 mod stopping;
@@ -162,7 +163,9 @@ fn findings(facts: &Facts) -> Vec<Finding> {
         .chain(peer_tests::findings(facts))
         .chain(starts::findings(facts))
         .chain(backups::finding(facts));
-    root_causes::explain(facts, found.collect())
+    let mut found = root_causes::explain(facts, found.collect());
+    scope::assign(facts, &mut found);
+    found
 }
 
 impl Finding {

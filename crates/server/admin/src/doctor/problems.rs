@@ -8,6 +8,7 @@ use serving::health::Severity;
 use types::ColdSort;
 
 use super::facts::{Finding, Origin, Subject, Verdict};
+use super::scope::is_of_whole_protocol;
 
 /// The key of the members that do not answer.
 pub const MEMBERS_DOWN: &str = "members down";
@@ -42,7 +43,8 @@ pub fn problems(findings: &[Finding]) -> Vec<Problem<'_>> {
     waiting.cold_sort_by_key(|finding| match finding.origin {
         Origin::Own | Origin::Shared(_) => (0, Reverse(finding.severity)),
         Origin::EffectOf(_) | Origin::Unreachable => (1, Reverse(finding.severity)),
-        Origin::AnyOutage => (2, Reverse(finding.severity)),
+        Origin::Symptom if !is_of_whole_protocol(finding) => (2, Reverse(finding.severity)),
+        Origin::Symptom => (3, Reverse(finding.severity)),
     });
     let mut problems: Vec<Problem<'_>> = Vec::new();
     for finding in waiting {
@@ -75,18 +77,30 @@ fn place_of(finding: &Finding, problems: &[Problem<'_>]) -> Option<usize> {
                 .into_iter()
                 .find_map(with_key)
         }
-        Origin::AnyOutage => {
-            let mut outages =
-                (0..problems.len()).filter(|place| problems[*place].severity() == Severity::Critical);
-            let of_machine = [PACKETS_LOST, PROCESSES_PAUSED, CPU_SHORT].into_iter().find_map(with_key);
-            // With several outages, nothing says which one it follows from.
-            match (outages.next(), outages.next()) {
-                (Some(only), None) => Some(only),
-                (None, _) if of_machine.is_some() => of_machine,
-                _ => problems.iter().position(|problem| problem.causes[0].origin == Origin::AnyOutage),
-            }
-        }
+        Origin::Symptom => place_of_symptom(finding, problems),
     }
+}
+
+fn place_of_symptom(symptom: &Finding, problems: &[Problem<'_>]) -> Option<usize> {
+    let mut related = (0..problems.len()).filter(|place| problems[*place].explains(symptom));
+    let of_machine = problems.iter().position(|problem| {
+        [PACKETS_LOST, PROCESSES_PAUSED, CPU_SHORT].into_iter().any(|key| problem.has_key(key))
+            && problem.causes.iter().any(|cause| cause.scope.overlaps(&symptom.scope))
+    });
+    match (related.next(), related.next()) {
+        (Some(only), None) => Some(only),
+        (None, _) if of_machine.is_some() => of_machine,
+        // Nothing says which of several it follows from. It joins only the same symptom at other members.
+        _ => problems.iter().position(|problem| is_same_symptom(problem.causes[0], symptom)),
+    }
+}
+
+fn is_same_symptom(one: &Finding, other: &Finding) -> bool {
+    let subject = |finding: &Finding| finding.subject.clone().filter(|subject| subject.kind != "member");
+    one.condition == other.condition
+        && one.remedy == other.remedy
+        && one.route == other.route
+        && subject(one) == subject(other)
 }
 
 impl Problem<'_> {
@@ -94,6 +108,19 @@ impl Problem<'_> {
     pub fn severity(&self) -> Severity {
         let findings = self.causes.iter().chain(&self.effects);
         findings.filter_map(|finding| finding.severity).max().unwrap_or(Severity::Warning)
+    }
+
+    /// Whether it harms the requests that `symptom` counts. A warning harms none, unless it names their route.
+    fn explains(&self, symptom: &Finding) -> bool {
+        self.causes.iter().chain(&self.effects).any(|finding| match finding.origin {
+            Origin::Symptom => {
+                !is_of_whole_protocol(finding) && finding.scope.shares_route_or_keyspace(&symptom.scope)
+            }
+            _ => {
+                let is_harmful = finding.severity == Some(Severity::Critical) || finding.route.is_some();
+                is_harmful && finding.scope.overlaps(&symptom.scope)
+            }
+        })
     }
 
     fn is_wrong(&self) -> bool {
@@ -172,6 +199,7 @@ fn merged(findings: &[&Finding]) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
+    use api_types::member_status::{ModelStatus, ReplicaStatus};
     use serving::health::Condition;
 
     use super::*;
@@ -184,6 +212,75 @@ mod tests {
 
     fn report(facts: &mut Facts, id: u64, condition: Condition) {
         change(facts, id, |state| state.told.conditions.push(condition));
+    }
+
+    fn host(facts: &mut Facts, id: u64, model: &str, keyspace: &str) {
+        let replica =
+            ReplicaStatus { keyspace: keyspace.to_owned(), shard: 0, size_bytes: 0, quota_bytes: 0 };
+        let model = ModelStatus { name: model.to_owned(), replicas: vec![replica] };
+        change(facts, id, |state| state.told.models.push(model));
+    }
+
+    fn failing(protocol: &str) -> Condition {
+        Condition::critical("requests_failing", format_args!("9 {protocol} requests failed"), "look")
+            .about("protocol", protocol)
+    }
+
+    /// Each problem as its cause, followed by its effects.
+    fn outline(conditions: Vec<Condition>) -> Vec<String> {
+        let mut facts = healthy();
+        host(&mut facts, 1, "redis", "cache");
+        host(&mut facts, 1, "redis", "jobs");
+        conditions.into_iter().for_each(|condition| report(&mut facts, 1, condition));
+        let line = |problem: &Value| {
+            let texts = [&problem["cause"]].into_iter().chain(problem["effects"].as_array().unwrap());
+            Vec::from_iter(texts.map(|text| text.as_str().unwrap().trim_start_matches("n1: "))).join(" > ")
+        };
+        ranked(&facts).iter().map(line).collect()
+    }
+
+    #[test]
+    fn the_errors_of_a_route_are_never_blamed_on_another_route() {
+        let old = Condition::critical("route_without_instance", "old has no instance", "start one")
+            .about("service", "old")
+            .failing_route("old");
+        let stuck =
+            Condition::warning("backend_stuck", "a backend of web fails", "look").failing_route("web");
+        let errors = |route: &str| {
+            Condition::critical("operation_failing", format_args!("{route} fails"), "look")
+                .failing_route(route)
+        };
+        assert_eq!(
+            outline(vec![old.clone(), errors("web"), failing("gateway")]),
+            ["old has no instance", "web fails > 9 gateway requests failed"]
+        );
+        assert_eq!(
+            outline(vec![old.clone(), stuck, errors("web"), failing("gateway")]),
+            ["old has no instance", "a backend of web fails > web fails > 9 gateway requests failed"]
+        );
+        assert_eq!(
+            outline(vec![old.clone(), errors("old"), failing("gateway")]),
+            ["old has no instance > old fails > 9 gateway requests failed"]
+        );
+        assert_eq!(
+            outline(vec![old, errors("old"), errors("web"), failing("gateway")]),
+            ["old has no instance > old fails", "web fails", "9 gateway requests failed"]
+        );
+    }
+
+    #[test]
+    fn failing_requests_are_not_blamed_on_another_keyspace_or_on_a_late_backup() {
+        let full = Condition::critical("keyspace_full", "cache is full", "delete").in_keyspace("cache");
+        let jobs = Condition::critical("operation_failing", "jobs fails", "look").in_keyspace("jobs");
+        let late = Condition::critical("backup_too_old", "the backup is late", "look");
+        let hung = Condition::critical("disk_hung", "its disk hangs", "look");
+        assert_eq!(outline(vec![full.clone(), failing("etcd")]), ["cache is full", "9 etcd requests failed"]);
+        assert_eq!(
+            outline(vec![full, jobs, failing("redis")]),
+            ["cache is full", "jobs fails > 9 redis requests failed"]
+        );
+        assert_eq!(outline(vec![late, failing("redis")]), ["the backup is late", "9 redis requests failed"]);
+        assert_eq!(outline(vec![hung, failing("redis")]), ["its disk hangs > 9 redis requests failed"]);
     }
 
     #[test]
@@ -211,11 +308,8 @@ mod tests {
         let mut facts = healthy();
         report(&mut facts, 1, Condition::warning("backup_failed", "the backup failed", "look"));
         for id in 1..=3 {
-            report(
-                &mut facts,
-                id,
-                Condition::critical("requests_failing", "9 redis requests failed", "look"),
-            );
+            host(&mut facts, id, "redis", "cache");
+            report(&mut facts, id, failing("redis"));
             report(
                 &mut facts,
                 id,
@@ -236,7 +330,8 @@ mod tests {
         let causes = |harm: fn(&mut Facts)| {
             let mut facts = healthy();
             (1..=3).for_each(|id| change(&mut facts, id, |state| state.told.uptime_seconds = 60));
-            report(&mut facts, 1, Condition::critical("requests_waiting", "requests wait", "look"));
+            let waiting = Condition::critical("requests_waiting", "requests wait", "look");
+            report(&mut facts, 1, waiting.in_keyspace("default"));
             report(&mut facts, 2, Condition::critical("replica_stalled", "it is behind", "look"));
             report(&mut facts, 3, Condition::critical("replica_cut_off", "it reaches no leader", "look"));
             harm(&mut facts);
