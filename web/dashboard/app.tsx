@@ -3,7 +3,7 @@
 import { useEffect, useState } from "preact/hooks";
 import { Confirmations } from "./components/confirmation";
 import { Problem } from "./components/states";
-import { onCredentialsChange, type Session } from "./lib/api";
+import { announceRightsChange, onCredentialsChange, type Session } from "./lib/api";
 import { usePoll } from "./lib/poll";
 import { Login } from "./login";
 import { Shell } from "./shell";
@@ -19,6 +19,7 @@ export function App() {
 
 function Gate() {
   const { data: session, error } = usePoll<Session>("dashboard/session", SESSION_CHECK_MS);
+  useEffect(announceRightsChange, [session?.rights_tag]);
   if (session?.needs_login || error?.status === 401) {
     return <Login />;
   }

@@ -1,14 +1,14 @@
 // The frame around every page: navigation, the cluster's health, the theme and the user.
 
 import type { ComponentType } from "preact";
-import { useEffect, useRef } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { useCenteredMenu } from "../shared/menu";
 import { toggleTheme, useTheme } from "../shared/theme";
 import { Badge } from "./components/basics";
 import { Icon, type IconName } from "./components/icons";
 import { Notice } from "./components/states";
 import { hasToken, logOut, type Session } from "./lib/api";
-import { type Cluster, health, memberName, useCluster } from "./lib/cluster";
+import { type Cluster, health, memberName, type Overview, useCluster } from "./lib/cluster";
 import { sentence } from "./lib/format";
 import { link, useLocation } from "./lib/location";
 import { AnomaliesPage } from "./pages/anomalies/page";
@@ -30,6 +30,8 @@ interface Page {
   name: IconName;
   title: string;
   Content: ComponentType<PageProps>;
+  /** Its service keeps its records in the keyspace `system`, which the first client of any such service creates. */
+  needsSystem?: boolean;
 }
 
 const HOME: Page = { name: "cluster", title: "Cluster", Content: ClusterPage };
@@ -40,10 +42,10 @@ const PAGES: Page[] = [
   { name: "keys", title: "Keys", Content: KeysPage },
   { name: "work", title: "Open work", Content: WorkPage },
   { name: "locks", title: "Locks", Content: LocksPage },
-  { name: "transactions", title: "Transactions", Content: TransactionsPage },
-  { name: "sagas", title: "Sagas", Content: SagasPage },
-  { name: "subscriptions", title: "Subscriptions", Content: SubscriptionsPage },
-  { name: "services", title: "Services", Content: ServicesPage },
+  { name: "transactions", title: "Transactions", Content: TransactionsPage, needsSystem: true },
+  { name: "sagas", title: "Sagas", Content: SagasPage, needsSystem: true },
+  { name: "subscriptions", title: "Subscriptions", Content: SubscriptionsPage, needsSystem: true },
+  { name: "services", title: "Services", Content: ServicesPage, needsSystem: true },
   { name: "traces", title: "Traces", Content: TracesPage },
   { name: "anomalies", title: "Anomalies", Content: AnomaliesPage },
 ];
@@ -69,7 +71,7 @@ export function Shell({ session }: { session: Session }) {
       <button class="button skip" onClick={() => heading.current?.focus()}>
         Skip to content
       </button>
-      <Sidebar current={page} session={session} />
+      <Sidebar current={page} session={session} overview={cluster.overview} />
       <main>
         <header class="page-header">
           <h1 ref={heading} tabIndex={-1}>
@@ -88,9 +90,12 @@ export function Shell({ session }: { session: Session }) {
   );
 }
 
-function Sidebar({ current, session }: { current: Page; session: Session }) {
+function Sidebar({ current, session, overview }: { current: Page; session: Session; overview?: Overview }) {
   const other = useTheme() === "dark" ? "light" : "dark";
   const menu = useCenteredMenu(current);
+  const [isExpanded, setExpanded] = useState(false);
+  const hasSystem = overview?.keyspaces.some(({ name }) => name === "system");
+  const shown = PAGES.filter((page) => !page.needsSystem || hasSystem || isExpanded || page === current);
   return (
     <aside class="sidebar">
       <span class="brand">
@@ -98,12 +103,18 @@ function Sidebar({ current, session }: { current: Page; session: Session }) {
         Althing
       </span>
       <nav ref={menu} aria-label="Pages">
-        {PAGES.map((page) => (
+        {shown.map((page) => (
           <a key={page.name} href={link(page.name)} aria-current={page === current ? "page" : undefined}>
             <Icon name={page.name} />
             {page.title}
           </a>
         ))}
+        {overview && shown.length < PAGES.length && (
+          <button onClick={() => setExpanded(true)}>
+            <Icon name="more" />
+            Not in use
+          </button>
+        )}
       </nav>
       <div class="account">
         {session.user !== null && (

@@ -114,7 +114,7 @@ export function Tile({ name, note, tone, children }: Children & { name: string; 
   return (
     <div class={tone}>
       <dt>{name}</dt>
-      <dd class="figure clip">{children}</dd>
+      <dd class="figure">{children}</dd>
       <dd class="muted clip">{note}</dd>
     </div>
   );

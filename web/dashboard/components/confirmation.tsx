@@ -6,11 +6,14 @@ import { toApiError } from "../lib/api";
 import { sentence } from "../lib/format";
 import { Notice } from "./states";
 
+/** What has happened, if that is not simply what was asked for. */
+export type Outcome = Promise<string | undefined> | Promise<void>;
+
 export interface Order {
   /** The button's text. */
   label: string;
-  /** Throws unless it has had its effect. */
-  run: () => Promise<void>;
+  /** Throws if it has had no effect. */
+  run: () => Outcome;
 }
 
 export interface Question extends Order {
@@ -25,7 +28,7 @@ export interface Question extends Order {
   override?: Order;
 }
 
-type Stage = { is: "asking" | "sending" | "done" } | { is: "failed"; message: string; isConflict: boolean };
+type Stage = { is: "asking" | "sending" } | { is: "done"; surprise?: string } | { is: "failed"; message: string; isConflict: boolean };
 
 const Ask = createContext<(question: Question) => void>(() => undefined);
 
@@ -57,8 +60,7 @@ function Confirmation({ question, onClose }: { question: Question; onClose: () =
     }
     setStage({ is: "sending" });
     try {
-      await run();
-      setStage({ is: "done" });
+      setStage({ is: "done", surprise: (await run()) ?? undefined });
     } catch (thrown) {
       const { status, code, message } = toApiError(thrown);
       const mayHaveRun = [0, 502, 504].includes(status);
@@ -74,7 +76,11 @@ function Confirmation({ question, onClose }: { question: Question; onClose: () =
       </h2>
       {stage.is !== "done" && content}
       {stage.is === "asking" && <p class="muted">{isHarmless ? "This" : "This cannot be undone. It"} is written to the audit log.</p>}
-      {stage.is === "done" && <p class="marked good" role="status">{result}</p>}
+      {stage.is === "done" && (
+        <p class={stage.surprise ? "marked warning" : "marked good"} role="status">
+          {stage.surprise ?? result}
+        </p>
+      )}
       {stage.is === "failed" && <Notice tone="bad">{sentence(stage.message)}</Notice>}
       <div class="actions">
         <button class="button" autofocus onClick={() => dialog.current?.close()}>

@@ -29,6 +29,7 @@ const PATHS = {
   warning: "M12 4l9.5 16h-19zM12 10v4.5M12 17.3v.2",
   unknown: `${circle(12, 12, 9)}M8.5 12h7`,
   shield: "M12 3l7.5 3v6c0 4-3 7.5-7.5 9-4.5-1.5-7.5-5-7.5-9V6zM12 8.5v4M12 15.5v.2",
+  more: `${circle(5.5, 12, 1)}${circle(12, 12, 1)}${circle(18.5, 12, 1)}`,
   back: "M19 12H5M10.5 6.5 5 12l5.5 5.5",
 };
 

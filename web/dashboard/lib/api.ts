@@ -12,6 +12,7 @@ const OWN_PAGE = { "althing-same-origin": "1" };
 /** Kept for this tab alone, and never in a cookie. */
 const TOKEN_KEY = "althing-token";
 const CREDENTIALS_EVENT = "credentialschange";
+const RIGHTS_EVENT = "rightschange";
 
 let isLoggingOut = false;
 
@@ -20,6 +21,8 @@ export interface Session {
   user: string | null;
   is_root: boolean;
   may_monitor: boolean;
+  /** Differs once the user's permissions have changed. */
+  rights_tag: string;
 }
 
 export class ApiError extends Error {
@@ -56,7 +59,7 @@ export function withQuery(path: string, parameters: Record<string, string | numb
   return query.size > 0 ? `${path}?${query}` : path;
 }
 
-export function get<T>(path: string, signal: AbortSignal): Promise<T> {
+export function get<T>(path: string, signal = new AbortController().signal): Promise<T> {
   return call(path, { signal: AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT_MS)]) });
 }
 
@@ -118,6 +121,15 @@ function forgetToken(): void {
 export function onCredentialsChange(listener: () => void): () => void {
   addEventListener(CREDENTIALS_EVENT, listener);
   return () => removeEventListener(CREDENTIALS_EVENT, listener);
+}
+
+export function announceRightsChange(): void {
+  dispatchEvent(new Event(RIGHTS_EVENT));
+}
+
+/** Repeated denials look like an intrusion, so a denied request is repeated only once the user's rights have changed. */
+export function afterRightsChange(retry: () => void, signal: AbortSignal): void {
+  addEventListener(RIGHTS_EVENT, retry, { once: true, signal });
 }
 
 async function read<T>(response: Response): Promise<T> {

@@ -59,6 +59,19 @@ export interface Figures {
   latencies: Latencies;
   replicas: Replica[];
   rings: RingReplica[];
+  redis: RedisPort[];
+}
+
+/** A Redis keyspace, as one member's port knows it. */
+export interface RedisPort {
+  keyspace: string;
+  clients: number;
+  hits: number;
+  misses: number;
+  evicted: [shard: number, keys: number][];
+  maxmemory_bytes: number;
+  quota_bytes: number;
+  unknown_commands: [name: string, count: number][];
 }
 
 /** A member's part of an eventual keyspace. */
@@ -92,6 +105,10 @@ export interface Step {
   services: Map<string, Requests>;
   /** Log entries, by keyspace. */
   commits: Map<string, number>;
+  /** Evicted keys, by keyspace. */
+  evictions: Map<string, number>;
+  /** Redis' lookups, by keyspace. */
+  lookups: Map<string, { hits: number; misses: number }>;
   /** Cores, by member id. */
   cpu: Map<string, number>;
   latencies: Latencies;
@@ -109,37 +126,59 @@ export function useCluster(): Cluster {
 }
 
 function stepBetween(before: Overview, after: Overview): Step {
-  const step: Step = { services: new Map(), requests: new Map(), errors: 0, commits: new Map(), cpu: new Map(), latencies: {} };
+  const step: Step = { services: new Map(), requests: new Map(), errors: 0, commits: new Map(), evictions: new Map(), lookups: new Map(), cpu: new Map(), latencies: {} };
   const commits: ShardRates = new Map();
+  const evictions: ShardRates = new Map();
   for (const { id, figures: now } of after.members) {
     const then = before.members.find((member) => member.id === id)?.figures;
     // A restart resets the counters.
     if (now && then && now.read_at > then.read_at && now.started_at < then.read_at) {
       addMember(step, id, then, now);
       addCommits(commits, then, now);
+      addRedis(step, evictions, then, now);
     }
   }
   commits.forEach((shards, keyspace) => step.commits.set(keyspace, sum([...shards.values()])));
+  evictions.forEach((shards, keyspace) => step.evictions.set(keyspace, sum([...shards.values()])));
   return step;
 }
 
 /** By keyspace and shard. */
 type ShardRates = Map<string, Map<number, number>>;
 
+/** Every replica applies the same entries, and one that is catching up does so faster than they are written. So the lowest rate counts. */
+function addShardRate(rates: ShardRates, keyspace: string, shard: number, rate: number): void {
+  const shards = rates.get(keyspace) ?? new Map<number, number>();
+  rates.set(keyspace, shards.set(shard, Math.min(shards.get(shard) ?? Infinity, rate)));
+}
+
+function rateBetween(then: Figures, now: Figures): (increase: number) => number {
+  return (increase) => Math.max(0, increase) / (now.read_at - then.read_at);
+}
+
 function addCommits(rates: ShardRates, then: Figures, now: Figures): void {
   for (const { keyspace, shard, committed } of now.replicas) {
     const earlier = replicasOf(then, keyspace).find((replica) => replica.shard === shard);
     if (earlier) {
-      const shards = rates.get(keyspace) ?? new Map<number, number>();
-      const rate = Math.max(0, committed - earlier.committed) / (now.read_at - then.read_at);
-      // Every replica commits the same entries, and one that is catching up does so faster than they are written.
-      rates.set(keyspace, shards.set(shard, Math.min(shards.get(shard) ?? Infinity, rate)));
+      addShardRate(rates, keyspace, shard, rateBetween(then, now)(committed - earlier.committed));
+    }
+  }
+}
+
+function addRedis(step: Step, evictions: ShardRates, then: Figures, now: Figures): void {
+  const perSecond = rateBetween(then, now);
+  for (const port of now.redis) {
+    const earlier = then.redis.find(({ keyspace }) => keyspace === port.keyspace) ?? port;
+    const { hits = 0, misses = 0 } = step.lookups.get(port.keyspace) ?? {};
+    step.lookups.set(port.keyspace, { hits: hits + perSecond(port.hits - earlier.hits), misses: misses + perSecond(port.misses - earlier.misses) });
+    for (const [shard, keys] of port.evicted) {
+      addShardRate(evictions, port.keyspace, shard, perSecond(keys - (new Map(earlier.evicted).get(shard) ?? keys)));
     }
   }
 }
 
 function addMember(step: Step, id: string, then: Figures, now: Figures): void {
-  const perSecond = (increase: number) => Math.max(0, increase) / (now.read_at - then.read_at);
+  const perSecond = rateBetween(then, now);
   step.cpu.set(id, perSecond(now.cpu_seconds - then.cpu_seconds));
   step.errors += perSecond(now.errors - then.errors);
   for (const [protocol, total] of Object.entries(now.requests)) {
@@ -166,6 +205,11 @@ export function ringOf(figures: Figures | null, keyspace: string): RingReplica |
 
 export function replicasOf(figures: Figures | null, keyspace: string): Replica[] {
   return figures?.replicas.filter((replica) => replica.keyspace === keyspace) ?? [];
+}
+
+/** Adds up a figure that every replica of a shard has, given each replica's. The largest counts. */
+export function sumOfShards(figures: [shard: number, figure: number][]): number {
+  return sum([...Map.groupBy(figures, ([shard]) => shard).values()].map((replicas) => Math.max(...replicas.map(([, figure]) => figure))));
 }
 
 /** The mean of a figure over the last few steps, which is steadier than the last one's. */

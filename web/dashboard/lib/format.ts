@@ -59,15 +59,17 @@ export function bytes(size: number): string {
   ]);
 }
 
-/** A long time, in whole units. */
+/** A long time, in whole units. From an hour on it has two, since "1 h" would also stand for nearly two. */
 export function age(seconds: number): string {
-  const units: [number, string][] = [
-    [86_400, "d"],
-    [3600, "h"],
-    [60, "min"],
+  const whole = (size: number, next = Infinity) => Math.floor(Math.max(0, seconds) / size) % next;
+  const parts: [number, string][] = [
+    [whole(86_400), "d"],
+    [whole(3600, 24), "h"],
+    [whole(60, 60), "min"],
   ];
-  const [size, name] = units.find(([least]) => seconds >= least) ?? [1, "s"];
-  return `${Math.max(0, Math.floor(seconds / size))}\u00a0${name}`;
+  const first = parts.findIndex(([count]) => count > 0);
+  const shown = first < 0 ? [[whole(1), "s"]] : parts.slice(first, first + 2).filter(([count]) => count > 0);
+  return shown.flat().join("\u00a0");
 }
 
 /** The time of day, with the date unless that is today. */

@@ -1,7 +1,7 @@
 // Keeps a component's data fresh.
 
 import { useEffect, useRef, useState } from "preact/hooks";
-import { type ApiError, get, toApiError } from "./api";
+import { afterRightsChange, type ApiError, get, toApiError } from "./api";
 
 export interface Polled<T> {
   /** The latest answer. It outlasts an outage, but not a refusal. */
@@ -11,7 +11,7 @@ export interface Polled<T> {
 
 /**
  * Reads `path` every `intervalMs`, one request at a time, while the tab is visible. While `isPaused`, it reads only a path that it has
- * no answer for. It stops when it is denied, since repeated denials look like an intrusion. A null path reads nothing.
+ * no answer for. Once it is denied, it waits for a change of rights. A null path reads nothing.
  */
 export function usePoll<T>(path: string | null, intervalMs: number, isPaused = false): Polled<T> {
   const [state, setState] = useState<Polled<T> & { path?: string }>({});
@@ -35,7 +35,10 @@ export function usePoll<T>(path: string | null, intervalMs: number, isPaused = f
         }
         setState({ ...latest, path });
       }
-      if (latest.error?.status !== 401 && latest.error?.status !== 403) {
+      if (latest.error?.status === 403) {
+        latest = undefined;
+        afterRightsChange(poll, stop.signal);
+      } else if (latest.error?.status !== 401) {
         timer = setTimeout(poll, started + intervalMs - performance.now());
       }
     };

@@ -1,7 +1,7 @@
 // Follows the cursors of a listing whose pages can be empty, until it has enough to show.
 
 import { useEffect, useState } from "preact/hooks";
-import { toApiError } from "./api";
+import { afterRightsChange, toApiError } from "./api";
 import type { Polled } from "./poll";
 
 const ENOUGH = 50;
@@ -47,8 +47,9 @@ export function useScan<Entry>(query: string, start: string, read: (cursor: stri
       if (error) {
         show({ error });
       }
-      // Repeated denials look like an intrusion.
-      if (!stop.signal.aborted && error?.status !== 401 && error?.status !== 403) {
+      if (error?.status === 403) {
+        afterRightsChange(() => repeat(true), stop.signal);
+      } else if (!stop.signal.aborted && error?.status !== 401) {
         timer = setTimeout(repeat, REST_MS * (error ? 1 : pages), Boolean(error));
       }
     }

@@ -3,6 +3,7 @@
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtemp, open, readFile, rm } from "node:fs/promises";
+import http from "node:http";
 import net from "node:net";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -15,6 +16,7 @@ const FIRST_PORT = 22_000;
 const FIRST_DEV_PORT = 2379;
 /** `althing dev` puts its nodes this far above its base port. */
 const DEV_OFFSETS = [0, 1, 20_000, 20_001, 30_000, 30_001];
+const REQUEST_INTERVAL_MS = 250;
 
 export const run = promisify(execFile);
 
@@ -52,6 +54,20 @@ export async function freePort(first, offsets = [0]) {
       return port;
     }
   }
+}
+
+/** An HTTP service that answers with the status which `statusOf` gives for the path, until the test `t` ends. Returns its URL. */
+export async function serviceFor(t, statusOf) {
+  const server = http.createServer(async (request, response) => response.writeHead(await statusOf(request.url)).end());
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  t.after(() => server.close().closeAllConnections());
+  return `http://127.0.0.1:${server.address().port}`;
+}
+
+/** Repeats a request, whatever its outcome, until the test `t` ends. */
+export function keepRequesting(t, request) {
+  const timer = setInterval(() => request().catch(() => {}), REQUEST_INTERVAL_MS);
+  t.after(() => clearInterval(timer));
 }
 
 async function start(args, log) {
@@ -127,22 +143,26 @@ class Cluster {
   }
 }
 
-/** Starts `size` members with the given built-in listeners, and waits until they serve. `flags` may depend on the member. */
-export async function startCluster({ size = 1, listen = [], flags = [] } = {}) {
+/**
+ * Starts `size` members with the given built-in listeners, and waits until they serve. `flags` may depend on the member.
+ * With `hasTls`, each has a second client port, at `tlsUrl`.
+ */
+export async function startCluster({ size = 1, listen = [], flags = [], hasTls = false } = {}) {
   const cluster = new Cluster(await mkdtemp(path.join(tmpdir(), "althing-dashboard-")));
   const planned = [];
   let port = FIRST_PORT;
   for (let number = 1; number <= size; number += 1) {
     const ports = {};
-    for (const name of ["client", "peer", ...listen]) {
+    for (const name of ["client", "peer", ...listen, ...(hasTls ? ["tls"] : [])]) {
       port = ports[name] = await freePort(port + 1);
     }
-    planned.push({ name: `n${number}`, ports, url: `http://127.0.0.1:${ports.client}`, peerUrl: `http://127.0.0.1:${ports.peer}` });
+    const tlsUrl = hasTls ? `https://127.0.0.1:${ports.tls}` : undefined;
+    planned.push({ name: `n${number}`, ports, tlsUrl, url: `http://127.0.0.1:${ports.client}`, peerUrl: `http://127.0.0.1:${ports.peer}` });
   }
   for (const member of planned) {
     const args = [
       ["serve", "--stop-with-stdin", "--name", member.name, "--data-dir", path.join(cluster.directory, member.name)],
-      ["--listen-client-urls", member.url, "--advertise-client-urls", member.url],
+      ["--listen-client-urls", [member.url, member.tlsUrl ?? []].flat().join(), "--advertise-client-urls", member.url],
       ["--listen-peer-urls", member.peerUrl, "--initial-advertise-peer-urls", member.peerUrl],
       ["--initial-cluster", planned.map(({ name, peerUrl }) => `${name}=${peerUrl}`).join(), "--bcrypt-cost", "4"],
       listen.flatMap((name) => ["--listen", `${name}=127.0.0.1:${member.ports[name]}`]),

@@ -11,7 +11,7 @@ import path from "node:path";
 import { after, before, test } from "node:test";
 import { ALTHING, launchBrowser, NARROW, PROXY_HOST, screenshot, WIDE } from "../support/browser.js";
 import { eventually, freePort, startCluster } from "./cluster.js";
-import { goTo, logIn, openDashboard, see } from "./page.js";
+import { act, goTo, logIn, openDashboard, see, workRow } from "./page.js";
 
 const SHOP = process.env.SHOP ?? path.join(import.meta.dirname, "../../../target/clients/debug/shop");
 /** A holder counts as hung after a minute. */
@@ -47,7 +47,7 @@ after(async () => {
 
 const partner = (route) => `http://127.0.0.1:${partners.address().port}/${route}`;
 const asRoot = (command) => cluster.althing("--user", "root:rootpw", ...command.split(" "));
-const row = (name) => page.locator(`.work li[aria-label^="${name}"]`);
+const row = (name) => workRow(page, name);
 const wasCalled = (start) => accepted.some((call) => call.startsWith(start));
 
 function start(program, args, env = {}) {
@@ -88,15 +88,6 @@ async function holdZooKeeperLock() {
   return socket;
 }
 
-/** Presses a button, confirms, and waits for the dialog's report. */
-async function act(name, button, report) {
-  const dialog = page.getByRole("dialog");
-  await row(name).getByRole("button", { name: button }).click();
-  await dialog.getByRole("button", { name: button }).click();
-  await dialog.getByText(report).waitFor();
-  await dialog.getByRole("button", { name: "Close" }).click();
-}
-
 async function followProblem(text) {
   await goTo(page, "Cluster");
   await page.getByRole("list", { name: "Problems" }).getByRole("link", { name: text }).first().click({ timeout: STALL_DEADLINE_MS });
@@ -124,7 +115,7 @@ test("the locks of all protocols are listed by every member, and a proxied page 
   await goTo(page, "Locks");
   await row("zookeeper/zookeeper/reindex").waitFor();
   await screenshot(page, "console-other-locks");
-  await act("consul/reports/lock", "Break", `--cors ${new URL(proxy).origin}`);
+  await act(page, "consul/reports/lock", "Break", `--cors ${new URL(proxy).origin}`);
   zookeeper.destroy();
 });
 
@@ -230,11 +221,11 @@ test("the operator skips a poisoned message, and retries those that were set asi
     await screenshot(page, "console-discard");
     await page.getByRole("button", { name: "Cancel" }).click();
   }
-  await act("subscription/shop-orders/invoices", "Skip one", "The message is skipped");
+  await act(page, "subscription/shop-orders/invoices", "Skip one", "The message is skipped");
   await eventually(() => wasCalled('/invoice {"id":2,'));
-  await act("set-aside/shop-orders/mailer", "Retry", "failed again");
+  await act(page, "set-aside/shop-orders/mailer", "Retry", "failed again");
   isMailerDown = false;
-  await act("set-aside/shop-orders/mailer", "Retry", "Retried");
+  await act(page, "set-aside/shop-orders/mailer", "Retry", "Retried");
   assert.ok(wasCalled('/mail {"id":1,') && wasCalled('/mail {"id":2,'));
 });
 
@@ -257,9 +248,9 @@ test("the operator breaks the hung holder's lock, once that is confirmed", async
   assert.ok((await asRoot("locks")).includes(`pid ${holder.pid}`));
 
   await goTo(page, "Open work");
-  await act(name, "Break", "The lock is broken");
+  await act(page, name, "Break", "The lock is broken");
   await eventually(() => order(3, "lamp"));
-  await act("consul/reports/lock", "Break", "The lock is broken");
+  await act(page, "consul/reports/lock", "Break", "The lock is broken");
 });
 
 test("the operator decides the saga in doubt", async () => {
@@ -269,7 +260,7 @@ test("the operator decides the saga in doubt", async () => {
   await row("dtm/shop-refund-7").waitFor();
   await screenshot(page, "console-saga");
   assert.equal(wasCalled("/refund"), false);
-  await act("dtm/shop-refund-7", "Commit", "going forward");
+  await act(page, "dtm/shop-refund-7", "Commit", "going forward");
   await see(page.getByRole("table", { name: "Calls" }), "Succeeded");
   assert.ok(wasCalled("/refund"));
 });

@@ -1,10 +1,10 @@
 // Every page against `althing dev --demo`: in light and dark, and on a narrow screen.
 
 import assert from "node:assert/strict";
-import { after, before, test } from "node:test";
-import { launchBrowser, NARROW, screenshot, WIDE } from "../support/browser.js";
+import { after, afterEach, before, test } from "node:test";
+import { launchBrowser } from "../support/browser.js";
 import { eventually, startDemo } from "./cluster.js";
-import { goTo, keyList, memberCard, openDashboard, see } from "./page.js";
+import { checkLooks, goTo, keyList, memberCard, openDashboard, see } from "./page.js";
 
 /** The demo's search fails for a while in every two minutes. */
 const OUTAGE_DEADLINE_MS = 300_000;
@@ -19,19 +19,7 @@ before(async () => {
 
 after(() => Promise.all([browser?.close(), demo?.stop("SIGTERM")]));
 
-/** Checks the current view in both themes and on a narrow screen. */
-async function checkLooks(name) {
-  const backgrounds = new Set();
-  for (const [look, colorScheme, viewport] of [["dark", "dark", WIDE], ["narrow", "light", NARROW], ["light", "light", WIDE]]) {
-    await page.emulateMedia({ colorScheme });
-    await page.setViewportSize(viewport);
-    await eventually(() => page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
-    backgrounds.add(await page.evaluate(() => getComputedStyle(document.body).backgroundColor));
-    await screenshot(page, `${name}-${look}`, { fullPage: true });
-  }
-  assert.equal(backgrounds.size, 2);
-  assert.deepEqual(problems, []);
-}
+afterEach(() => assert.deepEqual(problems, []));
 
 async function openKey(...names) {
   for (const name of names) {
@@ -43,7 +31,7 @@ test("keys of all three data models", async () => {
   await goTo(page, "Keys");
   await openKey("demo/", "config/", "checkout");
   await page.getByLabel("Value").getByText('"currency": "EUR"').waitFor();
-  await checkLooks("keys");
+  await checkLooks(page, "keys");
 
   await page.getByLabel("Keyspace").selectOption("redis");
   for (const [key, title] of [["visitors", "Member"], ["recently-viewed", "Index"], ["events", "Entry"], ["best-sellers", "Score"]]) {
@@ -51,7 +39,7 @@ test("keys of all three data models", async () => {
     await page.getByRole("columnheader", { name: title }).waitFor();
     await page.getByRole("table", { name: "Items" }).getByRole("cell").first().waitFor();
   }
-  await checkLooks("keys-redis");
+  await checkLooks(page, "keys-redis");
   await keyList(page).getByText("demo:session:").first().click();
   await page.getByRole("row", { name: "country IS" }).waitFor();
   await page.getByText(/^in \d/).waitFor();
@@ -61,7 +49,7 @@ test("keys of all three data models", async () => {
   await keyList(page).getByText("indexer-").first().click();
   await see(page, "ephemeral");
   await see(page.getByLabel("Value"), "north");
-  await checkLooks("keys-zookeeper");
+  await checkLooks(page, "keys-zookeeper");
 });
 
 test("locks with their queues", async () => {
@@ -70,7 +58,7 @@ test("locks with their queues", async () => {
   await see(queue, "Holds");
   await see(queue, "Next");
   await page.getByText("2 of 2 permits taken").waitFor();
-  await checkLooks("locks");
+  await checkLooks(page, "locks");
 });
 
 test("a transaction has a lane for each branch", async () => {
@@ -79,7 +67,7 @@ test("a transaction has a lane for each branch", async () => {
   await see(page.getByRole("list", { name: "Events" }), "resource demo-payments prepared");
   await eventually(async () => (await page.locator(".lane", { hasText: "demo-payments" }).locator(".bar").count()) === 2);
   assert.deepEqual(await page.locator(".lane b").allTextContents(), ["Coordinator", "demo-payments", "demo-shipping", "default"]);
-  await checkLooks("transactions");
+  await checkLooks(page, "transactions");
 });
 
 test("a saga is compensated when its payment is declined", async () => {
@@ -88,7 +76,13 @@ test("a saga is compensated when its payment is declined", async () => {
   const calls = page.getByRole("table", { name: "Calls" });
   await see(calls.getByRole("row", { name: "/charge" }), "Failed");
   await see(calls.getByRole("row", { name: "/release" }), "Succeeded");
-  await checkLooks("sagas");
+  await checkLooks(page, "sagas");
+});
+
+test("the orders have a subscriber", async () => {
+  await goTo(page, "Subscriptions");
+  await page.getByRole("row", { name: "demo-mailer" }).waitFor();
+  await checkLooks(page, "subscriptions");
 });
 
 test("a trace runs from the gateway into the store, with its critical path", async () => {
@@ -96,12 +90,12 @@ test("a trace runs from the gateway into the store, with its critical path", asy
   await page.getByRole("link", { name: "Requested" }).click();
   const cart = page.getByRole("link", { name: /demo-cart/ }).first();
   await cart.waitFor();
-  await checkLooks("traces");
+  await checkLooks(page, "traces");
   await cart.click();
   await page.locator("summary", { hasText: "sync" }).first().click();
   await see(page, "On the critical path");
   assert.ok((await page.locator(".critical").count()) > 1);
-  await checkLooks("trace");
+  await checkLooks(page, "trace");
 });
 
 test("routes show their traffic, and the breaker opens during an outage", async () => {
@@ -110,13 +104,13 @@ test("routes show their traffic, and the breaker opens during an outage", async 
   const routes = page.getByRole("table", { name: "Routes" });
   await see(routes.getByRole("row", { name: "demo-web" }), "closed");
   await routes.getByRole("row", { name: "demo-search" }).getByText(/^open/).waitFor({ timeout: OUTAGE_DEADLINE_MS });
-  await checkLooks("services");
+  await checkLooks(page, "services");
 });
 
 test("the outage is an anomaly", async () => {
   await goTo(page, "Anomalies");
   await page.locator(".card", { hasText: "demo-search" }).locator("canvas").first().waitFor({ timeout: OUTAGE_DEADLINE_MS });
-  await checkLooks("anomalies");
+  await checkLooks(page, "anomalies");
 });
 
 test("the cluster page shows members, rates of each protocol, histograms and keyspaces", async () => {
@@ -130,7 +124,7 @@ test("the cluster page shows members, rates of each protocol, histograms and key
   await eventually(async () => (await page.locator(".buckets:has(i)").count()) === 2);
   await page.getByRole("table", { name: "Keyspaces" }).getByRole("row", { name: /^system etcd raft 1 n\d/ }).waitFor();
   await page.getByRole("list", { name: "Findings" }).waitFor();
-  await checkLooks("cluster");
+  await checkLooks(page, "cluster");
 });
 
 test("no activity of the demo keeps failing", async () => {

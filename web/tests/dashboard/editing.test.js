@@ -4,9 +4,9 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { launchBrowser, NARROW, screenshot, WIDE } from "../support/browser.js";
 import { eventually, startCluster } from "./cluster.js";
-import { keyList, logIn, openDashboard, see } from "./page.js";
+import { checkLooks, keyList, logIn, openDashboard, search, see } from "./page.js";
 
-const [CREATE, SET_DATA] = [1, 5];
+const [CREATE, DELETE, SET_DATA] = [1, 2, 5];
 const OPEN_ACL = [1, 31, "world", "anyone"];
 
 let browser, cluster, page, problems;
@@ -66,35 +66,42 @@ async function remove() {
   await see(page, "There is no such key");
 }
 
-/** For each model: how another client writes the key, and what an edit must keep. */
+/** For each model: how another client writes and deletes the key, and what an edit must keep. */
 const MODELS = {
   default: {
     async write(value) {
       await api("POST", "/v3/lease/grant", JSON.stringify({ ID: 77, TTL: 900 }));
       await api("POST", "/v3/kv/put", JSON.stringify({ key: btoa("/note"), value: btoa(value), lease: 77 }));
     },
+    erase: () => api("POST", "/v3/kv/deleterange", JSON.stringify({ key: btoa("/note") })),
     checkKept: async () => assert.equal((await json("/althing/v1/dashboard/value?key=/note")).lease, "4d"),
   },
   redis: {
     write: (value) => cluster.redis(`SET /note ${value} EX 900`),
+    erase: () => cluster.redis("DEL /note"),
     checkKept: async () => assert.match(await cluster.redis("TTL /note"), /^:[89]\d\d/),
   },
   memcached: {
     write: (value) => cluster.memcached(`set /note 42 900 ${value.length}`, value),
+    erase: () => cluster.memcached("delete /note"),
+    canCreate: false,
     checkKept: async () => assert.match(await cluster.memcached("mg /note f t v"), /^VA 4 f42 t[89]\d\d\r\nmine/),
   },
   zookeeper: {
     write: (value) => cluster.zookeeper([CREATE, "/note", value, ...OPEN_ACL, 0], [SET_DATA, "/note", value, -1]),
+    erase: () => cluster.zookeeper([DELETE, "/note", -1]),
+    canCreate: false,
     checkKept: async () => assert.equal((await json("/althing/v1/zookeeper/zookeeper/node?path=/note")).lifetime, "persistent"),
   },
   "Consul KV": {
     key: "note",
     write: (value) => api("PUT", "/v1/kv/note?flags=42", value),
+    erase: () => api("DELETE", "/v1/kv/note"),
     checkKept: async () => assert.equal((await json("/v1/kv/note"))[0].Flags, 42),
   },
 };
 
-for (const [keyspace, { key = "/note", write, checkKept }] of Object.entries(MODELS)) {
+for (const [keyspace, { key = "/note", write, erase, checkKept, canCreate = true }] of Object.entries(MODELS)) {
   test(`in ${keyspace}, an edit or a deletion does not overwrite a write that came in between`, async () => {
     await write("first");
     await open(keyspace, key);
@@ -119,7 +126,78 @@ for (const [keyspace, { key = "/note", write, checkKept }] of Object.entries(MOD
     await close();
     await see(page, "There is no such key");
   });
+
+  test(`in ${keyspace}, a key that somebody has just deleted is said to be gone, and the text is kept`, async () => {
+    await write("first");
+    await open(keyspace, key);
+    await button("Delete").click();
+    await erase();
+    await confirm("Delete", "The key is gone");
+    assert.equal(await dialog().getByRole("button", { name: "Delete anyway" }).count(), 0);
+    await close();
+    await see(page, "There is no such key");
+
+    await write("second");
+    await see(shownValue(), "second");
+    await button("Edit").click();
+    await editor().fill("mine");
+    await button("Save").click();
+    await erase();
+    await confirm("Save", "The key is gone");
+    await close();
+    await page.getByText("The key is gone since you began").waitFor();
+    assert.equal(await editor().inputValue(), "mine");
+    if (!canCreate) {
+      assert.ok(await button("Save").isDisabled());
+      return button("Discard changes").click();
+    }
+    await button("Create it again").click();
+    await write("third");
+    await confirm("Create it again", "has changed since it was read");
+    await close();
+    await see(shownValue(), "third");
+    await erase();
+    await button("Create it again").click();
+    await confirm("Create it again", "The value is saved");
+    await close();
+    await see(shownValue(), "mine");
+    return erase();
+  });
 }
+
+test("a draft stays with its key, and one that is too large cannot be saved", async () => {
+  await cluster.redis("MSET draft:a 1 draft:b 2");
+  await open("redis", "draft:a");
+  await button("Edit").click();
+  await editor().fill("typed");
+  await keyList(page).getByText("draft:b").click();
+  await see(shownValue(), "2");
+  await page.goBack();
+  assert.equal(await editor().inputValue(), "typed");
+
+  await editor().fill("é".repeat(33_000));
+  await page.getByText("The text is larger than 64").waitFor();
+  assert.ok(await button("Save").isDisabled());
+  await cluster.redis("DEL draft:a");
+  await button("Create it again").waitFor();
+  await checkLooks(page, "draft");
+  await button("Discard changes").click();
+});
+
+test("in an eventual keyspace, a deletion says that a newer value stays, and keys are found by pattern", async () => {
+  const route = "/althing/v1/eventual/carts/keys/user:43";
+  await api("PUT", route, "first");
+  await api("PUT", "/althing/v1/eventual/carts/keys/user:44", "first");
+  await open("carts", "user:43");
+  await button("Delete").click();
+  await api("PUT", route, "newer");
+  await confirm("Delete", "A newer value stays");
+  await screenshot(page, "delete-newer");
+  await close();
+  await see(shownValue(), "newer");
+  await search(page, "pattern", "*r:?3");
+  await eventually(async () => String(await keyList(page).locator(".mono").allTextContents()) === "user:43");
+});
 
 test("in an eventual keyspace, a write that came in between becomes a sibling, and the expiry stays", async () => {
   const route = "/althing/v1/eventual/carts/keys/note";
@@ -129,7 +207,7 @@ test("in an eventual keyspace, a write that came in between becomes a sibling, a
   await button("Edit").click();
   await editor().fill("mine");
   await api("PUT", `${route}?ttl_ms=900000`, "other");
-  await save();
+  await save("beside a sibling");
   assert.deepEqual((await json(route)).values.toSorted(), ["mine", "other"]);
   await page.getByText("2 siblings").waitFor();
   await edit("merged");
@@ -225,7 +303,8 @@ test("a change needs the right to write, and the audit log has its user and key 
     "user grant-role olga root",
     "user add vic:vicpw",
     "role add viewer",
-    ...keyspaces.map((keyspace) => `role grant-permission viewer read ${keyspace === "zookeeper" ? "/" : "app/"} --prefix --keyspace ${keyspace}`),
+    ...keyspaces.map((keyspace) => `role grant-permission viewer read ${keyspace === "zookeeper" ? "/color" : "app/"} --prefix --keyspace ${keyspace}`),
+    "role grant-permission viewer read app/ --prefix --scope consul-kv",
     "user grant-role vic viewer",
     "auth enable",
   ]) {
@@ -235,12 +314,21 @@ test("a change needs the right to write, and the audit log has its user and key 
 
   await open("default", "");
   await logIn(page, "vic", "vicpw");
-  for (const keyspace of ["default", "redis"]) {
-    await open(keyspace, "app/color");
-    await page.getByText(keyspace === "default" ? "Created at revision" : "Memory").waitFor();
+  for (const keyspace of ["default", "redis", "carts", "zookeeper", "Consul KV"]) {
+    await open(keyspace, keyIn(keyspace));
+    await page.getByRole("navigation", { name: "Folders" }).getByText(keyspace).waitFor();
     await see(page, "Your roles do not allow this change.");
     assert.ok((await button("Edit").isDisabled()) && (await button("Delete").isDisabled()));
   }
+  await open("zookeeper", "");
+  await search(page, "Path", "/color");
+  await see(keyList(page), "color");
+
+  await open("default", "raw0");
+  await see(page, "You may not read this");
+  await cluster.althing("--user", "root:rootpw", "role", "grant-permission", "viewer", "read", "raw0");
+  await page.getByText("Created at revision").waitFor();
+
   const routes = ["default", "redis", "placed"].map((keyspace) => `dashboard/value?keyspace=${keyspace}&key=app/color&if_tag=*`);
   for (const route of [...routes, "zookeeper/zookeeper/node?path=/color&if_mzxid=*", "eventual/carts/keys/app/color"]) {
     assert.equal((await api("PUT", `/althing/v1/${route}`, "red", "vic")).status, 403, route);

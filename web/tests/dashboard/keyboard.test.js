@@ -26,6 +26,8 @@ test("the keyboard alone reaches every page, a key and the other theme", async (
     }
     await page.keyboard.press("Enter");
   };
+  await tabTo(page.getByRole("button", { name: "Not in use" }));
+  await page.getByRole("button", { name: "Use the dark theme" }).focus();
   for (const title of [...PAGES.slice(1), "Cluster", "Keys"]) {
     await tabTo(page.getByRole("navigation", { name: "Pages" }).getByRole("link", { name: title }), "Shift+Tab");
     await page.locator("h1:focus", { hasText: title }).waitFor();

@@ -1,20 +1,18 @@
 // The first entry of the front page names the cause of an outage, has the right colour, and links to the thing itself.
+// Clients go on during an outage, and their errors must not take the place of its cause.
 
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
-import http from "node:http";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { after, before, test } from "node:test";
 import { launchBrowser, screenshot } from "../support/browser.js";
-import { eventually, startCluster } from "./cluster.js";
+import { eventually, keepRequesting, serviceFor, startCluster } from "./cluster.js";
 import { openDashboard, see } from "./page.js";
 
 /** The classes of an entry: clients are refused, or they are still served. */
 const [RED, AMBER] = ["bad", "warning"];
 const OUTBOUND = ["--allow-outbound", "127.0.0.1"];
-const REQUEST_INTERVAL_MS = 250;
 
 let browser;
 
@@ -28,20 +26,6 @@ async function clusterFor(t, options) {
   const cluster = await startCluster(options);
   t.after(() => cluster.stop());
   return cluster;
-}
-
-/** An HTTP service that answers with the status which `statusOf` gives for the path. Returns its URL. */
-async function serviceFor(t, statusOf) {
-  const server = http.createServer((request, response) => response.writeHead(statusOf(request.url)).end());
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  t.after(() => server.close().closeAllConnections());
-  return `http://127.0.0.1:${server.address().port}`;
-}
-
-/** Clients go on during an outage, and their errors must not take the place of its cause. */
-function keepRequesting(t, request) {
-  const timer = setInterval(() => request().catch(() => {}), REQUEST_INTERVAL_MS);
-  t.after(() => clearInterval(timer));
 }
 
 function post(url, body) {

@@ -23,5 +23,7 @@ mod routes;
 mod services;
 mod session;
 
-pub use cluster::{Breaker, Figures, Histogram, Replica, RingReplica, RouteFigures, Source};
+pub use cluster::{
+    Breaker, EjectedBackend, Figures, Histogram, RedisPort, Replica, RingReplica, RouteFigures, Source,
+};
 pub use routes::{Dashboard, browsed_shard};

@@ -3,7 +3,7 @@
 use serving::routes::{Operation, Schema};
 
 use crate::cluster::{Gateways, Overview, Series};
-use crate::keys::{Listing, Value};
+use crate::keys::{KeyRights, Listing, Value};
 use crate::services::Services;
 use crate::session::{Credentials, Login, Session};
 
@@ -79,6 +79,11 @@ pub(crate) fn dashboard_keys() -> Operation {
     .query("keyspace", Schema::STRING, "An etcd or Redis keyspace; by default `default`.")
     .query("db", Schema::INTEGER, "The Redis database; by default 0.")
     .query("prefix", Schema::STRING, "Only keys that start with this. \\xNN is a byte, and \\\\ a backslash.")
+    .query(
+        "pattern",
+        Schema::STRING,
+        "In Redis, instead of prefix: keys that match this as in SCAN, or start with it.",
+    )
     .query("cursor", Schema::STRING, "The previous page's next.")
     .response(
         200,
@@ -104,6 +109,14 @@ pub(crate) fn dashboard_value() -> Operation {
     )
 }
 
+/// `GET /althing/v1/dashboard/rights`.
+pub(crate) fn dashboard_rights() -> Operation {
+    Operation::new("dashboard", "dashboardRights", "Whether the caller may write a key, which need not exist")
+        .query("keyspace", Schema::STRING, "By default `default`; `system` stands for Consul's KV.")
+        .required_query("key", Schema::STRING, "The key. \\xNN is a byte, and \\\\ a backslash.")
+        .response(200, "Asking is no denial, and is not audited.", Schema::of::<KeyRights>())
+}
+
 /// `PUT /althing/v1/dashboard/value`.
 pub(crate) fn dashboard_edit() -> Operation {
     let summary = "Replace an etcd value, a Redis string or a memcached item; it keeps its lease or expiry";
@@ -124,7 +137,11 @@ fn of_change(operation: Operation) -> Operation {
         .query("keyspace", Schema::STRING, "An etcd or Redis keyspace; by default `default`.")
         .query("db", Schema::INTEGER, "The Redis database; by default 0.")
         .required_query("key", Schema::STRING, "The key. \\xNN is a byte, and \\\\ a backslash.")
-        .required_query("if_tag", Schema::STRING, "The tag of the value that was read, or * for any value.")
+        .required_query(
+            "if_tag",
+            Schema::STRING,
+            "The tag of the value that was read, * for any value, or none to create the key.",
+        )
         .status(200, "Done.")
         .error(409, "The key has changed or is gone. Nothing was written.")
 }

@@ -58,6 +58,7 @@ impl Dashboard {
             get("services", Access::User, openapi::dashboard_services(), handler(self, Dashboard::services)),
             get("keys", Access::User, openapi::dashboard_keys(), handler(self, Dashboard::keys)),
             get("value", Access::User, openapi::dashboard_value(), handler(self, Dashboard::value)),
+            get("rights", Access::User, openapi::dashboard_rights(), handler(self, Dashboard::rights)),
             Route::put(&at("value"), Access::User, Some(openapi::dashboard_edit()), change.clone()),
             Route::delete(&at("value"), Access::User, Some(openapi::dashboard_delete()), change),
             Route::fallback(API_PATH, Access::User, no_route),
@@ -109,6 +110,10 @@ impl Dashboard {
     async fn value(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
         let query = Query::of(&request)?;
         Ok(json::ok(&keys::value(&self.host, &self.keyspaces, &caller, query).await?))
+    }
+
+    async fn rights(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        Ok(json::ok(&keys::rights(&caller, Query::of(&request)?)?))
     }
 
     async fn change(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {

@@ -1,6 +1,6 @@
 //! Sums up the registry's services, so that a page need not load every instance.
 
-use registry_catalog::{Catalog, Service, Status};
+use registry_catalog::{Catalog, Check, Service, Status};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -40,6 +40,14 @@ fn health(service: &Service) -> Option<ServiceHealth> {
         passing: count(Status::Passing),
         warning: count(Status::Warning),
         critical: count(Status::Critical),
-        output: worst.map(|check| check.output.chars().take(OUTPUT_CHARS_MAX).collect()),
+        output: worst.map(|check| reason(check).chars().take(OUTPUT_CHARS_MAX).collect()),
     })
+}
+
+/// A TTL check has no output until its first report.
+fn reason(check: &Check) -> String {
+    match check.output.as_str() {
+        "" => format!("the check {} has reported no output", check.id),
+        output => output.to_owned(),
+    }
 }

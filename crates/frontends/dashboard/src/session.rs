@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Host, Identity, json};
 use serving::Peer;
 use serving::http::Body;
+use sha2::{Digest, Sha256};
 
 /// Who sent a request.
 #[derive(Serialize, JsonSchema)]
@@ -22,6 +23,8 @@ pub(crate) struct Session {
     is_root: bool,
     /// Whether the caller may read anomalies.
     may_monitor: bool,
+    /// Differs once the caller's permissions have changed.
+    rights_tag: String,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -43,7 +46,10 @@ pub(crate) fn current(host: &Host, caller: &Identity) -> Result<Session, ApiErro
     let user = caller.name().map(str::to_owned);
     let needs_login = user.is_none() && host.users().is_enabled();
     let may_monitor = caller.allows(&[Need::BuiltIn(etcd_machine::MONITORING_ROLE)])?;
-    Ok(Session { needs_login, user, may_monitor, is_root: caller.allows(&[Need::Root])? })
+    let policy = if needs_login { None } else { caller.policy()? };
+    let rights_tag =
+        Sha256::digest(format!("{policy:?}"))[..8].iter().map(|byte| format!("{byte:02x}")).collect();
+    Ok(Session { needs_login, user, may_monitor, rights_tag, is_root: caller.allows(&[Need::Root])? })
 }
 
 /// Issues the same token as etcd's `Authenticate`, whose JSON route can be turned off. Without a quorum it goes by this member's

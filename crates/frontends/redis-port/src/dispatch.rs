@@ -54,6 +54,7 @@ pub(crate) fn begin(session: &mut Session, args: &[&[u8]], size: usize, is_last:
         Ok(spec) => spec,
         Err(error) => {
             session.is_closing |= crate::parser::is_from_browser(args[0]);
+            session.hub.statistics.commands.unknown.note(&session.hub.name, args[0]);
             session.refuse(None, error);
             return None;
         }

@@ -44,7 +44,7 @@ const REASONS: [Reason; 23] = [
     Reason::rejection("ERR Function not found", "load the library again with FUNCTION LOAD"),
     Reason::rejection(
         "ERR unknown command",
-        "the application needs a command or a module that this port lacks",
+        "the application needs a command or a module that this port lacks; the member's log names it",
     )
     .usual_below(5),
     Reason::rejection(

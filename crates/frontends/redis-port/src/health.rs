@@ -98,6 +98,7 @@ impl Hub {
     pub(crate) fn report_health(&self, report: &mut Report) {
         report.waits.extend(lock(&self.statistics.waits).iter().cloned());
         self.report_fallback(report);
+        report.conditions.extend(self.maxmemory_above_quota());
         self.statistics.commands.report_failures(report);
         let commands = self.statistics.commands.since_start();
         report.prompt_services.insert(redis_store::MODEL);

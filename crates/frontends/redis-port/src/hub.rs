@@ -341,17 +341,15 @@ impl Hub {
         let (client_name, len_max) =
             (client.profile().name.clone(), self.settings().number("slowlog-max-len"));
         let mut log = lock(&self.statistics.slow_log);
-        let id = log.next_id;
-        log.next_id += 1;
-        log.entries.push_front(SlowEntry {
-            id,
+        let entry = SlowEntry {
+            id: log.next_id,
             unix_seconds: unix_ms() / 1000,
             microseconds: micros(duration),
             arguments,
             address: client.address,
             client_name,
-        });
-        log.entries.truncate(len_max as usize);
+        };
+        log.add(entry, len_max as usize);
     }
 }
 

@@ -49,6 +49,7 @@ mod recording;
 mod replacement;
 mod reply_elements;
 mod request_cost;
+mod script_names;
 mod sentinel;
 mod server;
 mod session;
@@ -57,7 +58,10 @@ mod shards;
 mod slow_log;
 mod statistics;
 mod subscriber_counts;
+mod summary;
 mod tracking;
+mod unknown_commands;
 
 pub use parser::{Limits, Parser};
 pub use server::Ports;
+pub use summary::Summary;

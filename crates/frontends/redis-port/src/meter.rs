@@ -11,6 +11,8 @@ use serving::requests::{Client, Meter, Record, Totals};
 use trace_spans::{Span, TraceId};
 use types::sync::lock;
 
+use crate::unknown_commands::UnknownCommands;
+
 /// Scripts can make up error codes, so only this many are counted apart. The others count as `ERR`.
 const ERROR_CODES_MAX: usize = 128;
 
@@ -32,6 +34,7 @@ pub(crate) struct CommandMeter {
     error_codes: Mutex<Vec<String>>,
     /// The totals at the last `CONFIG RESETSTAT`.
     baseline: Mutex<BTreeMap<(usize, bool), Totals>>,
+    pub(crate) unknown: UnknownCommands,
 }
 
 /// A command that has ended, or a run of successful commands of one name.
@@ -124,6 +127,7 @@ impl CommandMeter {
             meter: Meter::new(redis_store::MODEL, Some(keyspace), names.map(str::to_owned).collect()),
             error_codes: Mutex::new(FIRST_ERROR_CODES.map(str::to_owned).into()),
             baseline: Mutex::default(),
+            unknown: UnknownCommands::default(),
         }
     }
 
@@ -148,12 +152,14 @@ impl CommandMeter {
     }
 
     /// Ends the span of `commands` commands, of which `call` has fared worst. Returns its trace, if that is recorded.
+    /// Only then is `scripts` asked for their names.
     pub(crate) fn end_span(
         &self,
         span: &mut Span,
         client: Client<'_>,
         call: &Call<'_>,
         commands: usize,
+        scripts: impl FnOnce() -> Option<String>,
     ) -> Option<TraceId> {
         let failure = call.failure();
         if let Some(reason) = failure.filter(|reason| !reason.is_rejection) {
@@ -168,6 +174,9 @@ impl CommandMeter {
             own.set("client", client);
             if commands > 1 {
                 own.set("commands", commands);
+            }
+            if let Some(names) = scripts() {
+                own.set("script", names);
             }
             trace = Some(own.trace_id);
         });

@@ -14,7 +14,7 @@ use crate::meter::{Call, Ending, operation_name};
 use crate::pipeline::Step;
 use crate::reply_elements::elements;
 use crate::session::Session;
-use crate::slow_log;
+use crate::{script_names, slow_log};
 
 /// No more of a batch's time goes to a command while a costlier kind is in that batch.
 const CHEAP_TIME_MAX: Duration = Duration::from_micros(10);
@@ -120,7 +120,8 @@ pub(crate) fn record_alone(session: &mut Session, spec: &Spec, args: &[&[u8]], r
     let duration = session.lap(RoundTime::now());
     let is_blocking = matches!(spec.name, "wait" | "waitaof");
     let call = Call { is_blocking, ..Call::answered(spec, session.last_command.bytes, reply, duration) };
-    let trace = session.hub.statistics.commands.end_span(&mut span, session.sender(), &call, 1);
+    let script = || script_names::of_command(args);
+    let trace = session.hub.statistics.commands.end_span(&mut span, session.sender(), &call, 1, script);
     session.record(&call, trace);
     if !is_blocking {
         note_if_slow(session, args, duration);
@@ -142,7 +143,8 @@ pub(crate) fn end_span(session: &Session, span: &mut Span, replies: Replies<'_>)
     let mut all = with_replies(steps, replies);
     let (step, reply) = all.find(|(_, reply)| reply.starts_with(b"-")).unwrap_or((steps.first()?, b""));
     let call = Call::answered(step.spec, 0, reply, Duration::ZERO);
-    session.hub.statistics.commands.end_span(span, session.sender(), &call, steps.len())
+    let scripts = || script_names::of_batch(&session.pipeline.commands);
+    session.hub.statistics.commands.end_span(span, session.sender(), &call, steps.len(), scripts)
 }
 
 /// Records the pipeline, which has got `replies` at `now`.
@@ -252,7 +254,14 @@ pub(crate) fn record_unfinished(
         Ending::Succeeded => None,
     });
     let worst = Call::new(None, 0, first);
-    let own = session.hub.statistics.commands.end_span(&mut span, session.sender(), &worst, commands.len());
+    let scripts = || script_names::of_batch(&session.pipeline.commands);
+    let own = session.hub.statistics.commands.end_span(
+        &mut span,
+        session.sender(),
+        &worst,
+        commands.len(),
+        scripts,
+    );
     for (ending, (spec, bytes)) in [first].into_iter().chain(std::iter::repeat(later)).zip(commands) {
         session.record(&Call { duration, ..Call::new(spec, bytes, ending) }, own.or(trace));
     }

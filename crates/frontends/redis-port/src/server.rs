@@ -28,6 +28,7 @@ use crate::sentinel::handover::{
 };
 use crate::sentinel::port::SENTINEL_SUFFIX;
 use crate::session::Session;
+use crate::summary::Summary;
 
 /// How long a new connection waits for the keyspace to be created or loaded.
 const START_WAIT: Duration = Duration::from_secs(10);
@@ -197,6 +198,11 @@ impl Ports {
                 );
             }
         }
+    }
+
+    /// One for each keyspace whose port is open.
+    pub fn summaries(&self) -> Vec<Summary> {
+        self.open_hubs().iter().map(|hub| hub.summary_for_operators()).collect()
     }
 
     /// Lets clients in once the shards answer, and does the hub's background work. Never returns.

@@ -11,6 +11,9 @@ use crate::pipeline::Step;
 const LOGGED_ARGUMENTS_MAX: usize = 32;
 const LOGGED_BYTES_MAX: usize = 128;
 
+/// Replication alone takes this long only during an election.
+const LONG_MICROSECONDS: u64 = 1_000_000;
+
 #[derive(Debug)]
 pub(crate) struct SlowEntry {
     pub(crate) id: u64,
@@ -26,6 +29,21 @@ pub(crate) struct SlowLog {
     /// Newest first.
     pub(crate) entries: VecDeque<SlowEntry>,
     pub(crate) next_id: u64,
+}
+
+impl SlowLog {
+    /// A write's time includes its replication, so a busy machine fills the log with ordinary writes. In the older half of a full log,
+    /// these give way before any entry of [`LONG_MICROSECONDS`] or more.
+    pub(crate) fn add(&mut self, entry: SlowEntry, len_max: usize) {
+        self.next_id = entry.id + 1;
+        self.entries.push_front(entry);
+        self.entries.truncate(len_max.saturating_add(1));
+        if self.entries.len() > len_max {
+            let mut older = (len_max / 2 + 1..=len_max).rev();
+            let short = older.find(|place| self.entries[*place].microseconds < LONG_MICROSECONDS);
+            self.entries.remove(short.unwrap_or(len_max));
+        }
+    }
 }
 
 /// The settings of Redis, Valkey and Sentinel whose values are credentials.
@@ -136,6 +154,29 @@ impl Queued {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_script_outlasts_ordinary_writes_and_the_newest_entries_are_always_kept() {
+        let kept = |len_max: usize, long: std::ops::Range<u64>| {
+            let mut log = SlowLog::default();
+            for id in 0..100 {
+                let entry = SlowEntry {
+                    id,
+                    unix_seconds: 0,
+                    microseconds: if long.contains(&id) { 22_000_000 } else { 15_000 },
+                    arguments: Vec::new(),
+                    address: ([127, 0, 0, 1], 1).into(),
+                    client_name: String::new(),
+                };
+                log.add(entry, len_max);
+            }
+            Vec::from_iter(log.entries.iter().map(|entry| entry.id))
+        };
+        assert_eq!(kept(4, 0..0), [99, 98, 97, 96]);
+        assert_eq!(kept(4, 7..8), [99, 98, 97, 7]);
+        assert_eq!(kept(4, 0..90), [99, 98, 97, 89]);
+        assert_eq!((kept(1, 7..8), kept(0, 7..8)), (vec![99], Vec::new()));
+    }
 
     #[test]
     fn a_transaction_is_one_entry() {

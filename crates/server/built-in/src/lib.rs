@@ -22,5 +22,7 @@ pub use options::Options;
 /// The models and services for one member.
 pub fn parts(options: Options) -> (Vec<ServedModel>, Vec<Arc<dyn Service>>) {
     let inspector = etcd_port::Inspector::default();
-    (models::served(options.etcd.clone(), inspector.clone()), services::services(options, inspector))
+    let redis = models::RedisPorts::default();
+    let models = models::served(options.etcd.clone(), inspector.clone(), redis.clone());
+    (models, services::services(options, inspector, redis))
 }

@@ -1,6 +1,6 @@
 //! The data models: each joins a store to its front-end.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
 use api_types::backup::EVENTUAL_MAGIC;
 use etcd_port::{Inspector, ServerConfig};
@@ -16,18 +16,28 @@ use zookeeper_store::ZookeeperModel;
 use crate::etcd_exporter::EtcdExporter;
 use crate::etcd_history::EtcdHistory;
 
+/// Where the Redis front-end leaves its ports when it starts, for the dashboard.
+pub(crate) type RedisPorts = Arc<OnceLock<Weak<redis_port::Ports>>>;
+
 /// The models without their front-ends, for work on the files of a stopped member.
 pub fn models() -> Vec<Arc<dyn Model>> {
-    served(ServerConfig::default(), Inspector::default()).into_iter().map(|served| served.model).collect()
+    served(ServerConfig::default(), Inspector::default(), RedisPorts::default())
+        .into_iter()
+        .map(|served| served.model)
+        .collect()
 }
 
 /// The models for one member.
-pub(crate) fn served(etcd_options: ServerConfig, inspector: Inspector) -> Vec<ServedModel> {
+pub(crate) fn served(
+    etcd_options: ServerConfig,
+    inspector: Inspector,
+    redis: RedisPorts,
+) -> Vec<ServedModel> {
     let etcd = EtcdModel { exporter: Some(Arc::new(EtcdExporter)), history: Some(Arc::new(EtcdHistory)) };
     let eventual = EventualModel::new(|rows| backup::with_checksum(&EVENTUAL_MAGIC, rows));
     vec![
         ServedModel::new(etcd, move |context, setup| start_etcd(etcd_options, inspector, context, setup)),
-        ServedModel::new(RedisModel, start_redis),
+        ServedModel::new(RedisModel, move |context, setup| start_redis(&redis, context, setup)),
         ServedModel::new(ZookeeperModel, start_zookeeper),
         ServedModel::new(eventual.clone(), move |context, setup| start_eventual(&eventual, context, setup)),
     ]
@@ -66,8 +76,10 @@ fn start_etcd(options: ServerConfig, inspector: Inspector, context: &Context, se
     }
 }
 
-fn start_redis(Context { host, keyspaces, acceptor, .. }: &Context, setup: &mut Setup) -> Frontend {
+fn start_redis(shared: &RedisPorts, context: &Context, setup: &mut Setup) -> Frontend {
+    let Context { host, keyspaces, acceptor, .. } = context;
     let ports = redis_port::Ports::new(host.clone(), keyspaces.clone(), acceptor.clone());
+    shared.get_or_init(|| Arc::downgrade(&ports));
     setup.collectors.push(ports.clone());
     setup.tasks.spawn(redis_store::start(host, keyspaces).drain_at_stop());
     setup

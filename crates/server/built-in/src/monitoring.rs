@@ -1,19 +1,20 @@
 //! Gives anomaly detection and the dashboard the counters of this member's groups, services and gateway.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use anomaly_service::RouteTotals;
 use api_types::groups::GroupStatus;
 use api_types::member_status::MemberStatus;
 use api_types::rings::RingStatus;
-use dashboard::{Breaker, Figures, Histogram, Replica, RingReplica, RouteFigures};
+use dashboard::{Breaker, EjectedBackend, Figures, Histogram, RedisPort, Replica, RingReplica, RouteFigures};
 use gateway_proxy::BreakerState;
 use member::Context;
 use metrics::HistogramSnapshot;
 use serving::health::Requests;
 use serving::requests::{self, Totals};
 
+use crate::models::RedisPorts;
 use crate::options;
 
 /// Their requests are those of operators and of monitoring, and say nothing about what applications wait for.
@@ -27,6 +28,8 @@ pub struct Counters {
     pub inspector: etcd_port::Inspector,
     /// The gateway, if this member runs one.
     pub gateway: Arc<OnceLock<gateway_proxy::Monitor>>,
+    /// The ports of the Redis keyspaces.
+    pub redis: RedisPorts,
 }
 
 impl Counters {
@@ -80,6 +83,7 @@ impl dashboard::Source for Counters {
         let mut latencies = request_latencies();
         latencies.extend([("write", inspector.write_times()), ("sync", syncs)]);
         let protocols = requests.iter().filter(|it| !OPERATORS_SERVICES.contains(&it.service.as_str()));
+        let redis = self.redis.get().and_then(Weak::upgrade);
         let mut status = MemberStatus::default();
         keyspaces.replicas().iter().for_each(|replica| replica.handle.describe(&mut status));
         Figures {
@@ -97,6 +101,7 @@ impl dashboard::Source for Counters {
                 .collect(),
             replicas: self.context.group_statuses().into_iter().map(replica).collect(),
             rings: status.rings.into_iter().map(ring_replica).collect(),
+            redis: redis.into_iter().flat_map(|ports| ports.summaries()).map(redis_port).collect(),
             disk_free_bytes: budget::disk::space().map(|space| space.free_bytes as f64),
             services: requests,
             conditions: collectors.health().conditions,
@@ -165,12 +170,30 @@ fn ring_replica(ring: RingStatus) -> RingReplica {
     }
 }
 
+fn redis_port(summary: redis_port::Summary) -> RedisPort {
+    RedisPort {
+        keyspace: summary.keyspace,
+        clients: summary.clients,
+        hits: summary.hits,
+        misses: summary.misses,
+        evicted: summary.evicted,
+        maxmemory_bytes: summary.maxmemory_bytes,
+        quota_bytes: summary.quota_bytes,
+        unknown_commands: summary.unknown_commands,
+    }
+}
+
 fn route(status: gateway_proxy::RouteStatus) -> RouteFigures {
     let mut route = RouteFigures {
         name: status.route,
         latency: Histogram::of([status.durations]),
         errors: status.errors as f64,
         retries: status.retries as f64,
+        ejected: status
+            .ejected
+            .into_iter()
+            .map(|(service, address)| EjectedBackend { service, address })
+            .collect(),
         ..RouteFigures::default()
     };
     for (census, breaker) in status.pools {

@@ -15,6 +15,7 @@ use service_kit::fork::OpenWork;
 use service_kit::json;
 use serving::routes::handler;
 
+use crate::models::RedisPorts;
 use crate::monitoring::Counters;
 use crate::options::gateway::prepare_snapshot;
 use crate::options::{self, Options};
@@ -191,6 +192,7 @@ enum Start {
 struct Shared {
     options: Options,
     inspector: etcd_port::Inspector,
+    redis: RedisPorts,
     registry: OnceLock<Arc<Registry>>,
     gossip: OnceLock<gossip_port::Joined>,
     transactions: OnceLock<Arc<dyn OpenWork>>,
@@ -207,10 +209,15 @@ struct BuiltIn {
 }
 
 /// The services for one member.
-pub fn services(options: Options, inspector: etcd_port::Inspector) -> Vec<Arc<dyn Service>> {
+pub fn services(
+    options: Options,
+    inspector: etcd_port::Inspector,
+    redis: RedisPorts,
+) -> Vec<Arc<dyn Service>> {
     let shared = Arc::new(Shared {
         options,
         inspector,
+        redis,
         registry: OnceLock::new(),
         gossip: OnceLock::new(),
         transactions: OnceLock::new(),
@@ -264,6 +271,7 @@ impl Shared {
             context: context.clone(),
             inspector: self.inspector.clone(),
             gateway: self.gateway.clone(),
+            redis: self.redis.clone(),
         }
     }
 }

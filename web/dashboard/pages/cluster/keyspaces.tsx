@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks";
 import { Badge, Card, type Column, Meter, Sparkline, Table } from "../../components/basics";
-import { type Keyspace, leadersOf, type Overview, recent, replicasOf, ringOf, type Step } from "../../lib/cluster";
-import { bytes, integer, NONE, rate, sum } from "../../lib/format";
+import { type Keyspace, leadersOf, type Overview, recent, replicasOf, ringOf, type Step, sumOfShards } from "../../lib/cluster";
+import { bytes, integer, NONE, rate } from "../../lib/format";
 import { link } from "../../lib/location";
 
 /** As in `althing doctor`. */
@@ -53,10 +53,8 @@ function Commits({ history, keyspace }: { history: Step[]; keyspace: string }) {
 /** Each shard at the member where it is largest. An eventual keyspace has no shards: it counts as the most that a member holds. */
 function Size({ overview, keyspace }: { overview: Overview; keyspace: string }) {
   const copies = overview.members.flatMap((member) => replicasOf(member.figures, keyspace));
-  const largest = new Map<number, number>();
-  copies.forEach(({ shard, size_bytes }) => largest.set(shard, Math.max(size_bytes, largest.get(shard) ?? 0)));
-  const size = Math.max(sum([...largest.values()]), ...overview.members.map(({ figures }) => ringOf(figures, keyspace)?.size_bytes ?? 0));
-  const quota = Math.max(0, ...copies.map((copy) => copy.quota_bytes));
+  const size = Math.max(sumOfShards(copies.map((copy) => [copy.shard, copy.size_bytes])), ...overview.members.map(({ figures }) => ringOf(figures, keyspace)?.size_bytes ?? 0));
+  const quota = sumOfShards(copies.map((copy) => [copy.shard, copy.quota_bytes]));
   return (
     <span class="gauge" title={quota > 0 ? `The quota is ${bytes(quota)}` : undefined}>
       {quota > 0 && <Meter share={size / quota} tone={size / quota > QUOTA_USED_MAX ? "bad" : "accent"} />}

@@ -13,6 +13,7 @@ import { MemberPage } from "./member";
 import { Members } from "./members";
 import { Mirror } from "./mirror";
 import { type Problem, Problems, useProblems } from "./problems";
+import { RedisKeyspaces } from "./redis";
 import { Traffic } from "./traffic";
 
 export function ClusterPage(props: PageProps) {
@@ -28,6 +29,7 @@ function WholeCluster({ overview, history, session, parameters }: PageProps) {
       <Summary overview={overview} history={history} findings={findings.data?.findings} problems={problems} />
       <Problems problems={problems} />
       {session.is_root && <Mirror />}
+      <RedisKeyspaces overview={overview} history={history} />
       <Traffic overview={overview} history={history} />
       <Members overview={overview} history={history} />
       <HistoryCharts range={parameters.get("range")} />

@@ -10,7 +10,7 @@ import { link } from "../../lib/location";
 import { type Polled, usePoll } from "../../lib/poll";
 import type { Work, WorkListing } from "../../lib/work";
 import type { EventList, Incident } from "../anomalies/model";
-import { isDown, useServices } from "../services/summary";
+import { isDown, size, useServices } from "../services/summary";
 import { errorShare, useTraffic } from "../services/traffic";
 import type { Diagnosis, Examination } from "./findings";
 
@@ -35,7 +35,8 @@ export interface Problem {
 
 /** Outages come first. A route that fails because its service is down is an effect of that, and no entry of its own. */
 export function useProblems(session: Session, doctor: Polled<Examination>): Problem[] {
-  const down = (useServices().data ?? []).filter(isDown);
+  // A few critical instances are ordinary while a service is deployed.
+  const ailing = (useServices().data ?? []).filter((service) => 2 * service.critical >= size(service));
   const traffic = useTraffic();
   const anomalies = usePoll<EventList>(session.may_monitor ? "anomalies" : null, INTERVAL_MS).data;
   const hasStuckLock = doctor.data?.problems.some(({ subject }) => subject?.kind === "lock");
@@ -45,9 +46,14 @@ export function useProblems(session: Session, doctor: Polled<Examination>): Prob
     problems.push({ about: "doctor", text: `the checks cannot run: ${doctor.error.message}`, tone: "warning" });
   }
   const services = new Map<string, Problem>();
-  for (const { name, critical, output } of down) {
-    const text = `${name} is down: 0 of ${plural(critical, "instance")} healthy`;
-    services.set(name, { about: "service", text, detail: output, href: link("services", { service: name }), tone: "bad" });
+  for (const service of ailing) {
+    const { name, critical, output } = service;
+    const entry = { about: "service", detail: output, href: link("services", { service: name }) };
+    if (isDown(service)) {
+      services.set(name, { ...entry, text: `${name} is down: 0 of ${plural(critical, "instance")} healthy`, tone: "bad" });
+    } else {
+      problems.push({ ...entry, text: `${name}: ${integer(critical)} of ${plural(size(service), "instance")} critical`, tone: "warning" });
+    }
   }
   for (const diagnosis of doctor.data?.problems ?? []) {
     const { about, severity, cause, effects, routes, remedy, subject } = diagnosis;
@@ -61,7 +67,7 @@ export function useProblems(session: Session, doctor: Polled<Examination>): Prob
     } else {
       const detail = remedy && `What to do: ${remedy}`;
       const tone = severity === "critical" ? "bad" : "warning";
-      const topic = about === "condition" && subject ? subject.kind : about;
+      const topic = about === "condition" && subject ? topicOf(subject.kind, routes) : about;
       problems.push({ about: topic, text: cause, effects, routes, detail, href: linkTo(diagnosis), tone });
     }
   }
@@ -98,6 +104,11 @@ export function useProblems(session: Session, doctor: Polled<Examination>): Prob
   return problems.toSorted((a, b) => Number(b.tone === "bad") - Number(a.tone === "bad"));
 }
 
+/** A member reports the trouble of a route, but is not its subject. */
+function topicOf(kind: string, routes: string[]): string {
+  return kind === "member" && routes.length > 0 ? "route" : kind;
+}
+
 /** One entry for each stuck lock that the user may see, with its oldest holder. */
 function stuckLocks(holders: Work[], keyspace: string): Problem[] {
   const stuck = holders.filter((work) => work.state === "stuck" && work.keyspace === keyspace);
@@ -128,7 +139,10 @@ function explains({ about, text, routes, tone }: Problem, { cause, member, route
   return text.split(/,? /).includes(member ?? "") || (cause === "member_isolated" && tone === "bad");
 }
 
-function linkTo({ subject }: Diagnosis): string | undefined {
+function linkTo({ subject, routes }: Diagnosis): string | undefined {
+  if (subject?.kind === "member" && routes.length === 1) {
+    return link("services", { filter: routes[0] });
+  }
   const id = subject?.id || null;
   switch (subject?.kind) {
     case "member":
@@ -137,6 +151,8 @@ function linkTo({ subject }: Diagnosis): string | undefined {
       return link("keys", { keyspace: id });
     case "service":
       return link("services", { service: id });
+    case "protocol":
+      return link("operations", { protocol: id, sort: "errors" });
     case "saga":
       return id === null ? link("work", { kind: "saga" }) : link("sagas", { gid: id });
     case "transaction":

@@ -4,11 +4,11 @@ import { Facts } from "../../components/basics";
 import { Loaded } from "../../components/states";
 import { ApiError, get, nullIfMissing, ROOT, send } from "../../lib/api";
 import { bytes, integer } from "../../lib/format";
-import { usePoll } from "../../lib/poll";
 import { useScan } from "../../lib/scan";
 import { Editor, type Version } from "./editor";
-import { excerpt, fromBase64 } from "./excerpt";
-import { KeyList, pathRow, type Position, REFRESH_MS, ValueText } from "./view";
+import { excerpt, fromBase64, spellText } from "./excerpt";
+import { useWriteObstacle } from "./rights";
+import { KeyList, pathRow, type Position, ValueText } from "./view";
 
 const PAGE_LENGTH = 200;
 
@@ -27,8 +27,20 @@ function pathOf(key: string, query = "stale"): string {
 /** Consul answers `false` if the index that `cas` names is not the key's. */
 async function change(method: "PUT" | "DELETE", path: string, value?: Blob): Promise<void> {
   if (!(await send<boolean>(method, path, value))) {
-    throw new ApiError(409, "changed", "the key has changed since it was read");
+    throw changed();
   }
+}
+
+/** Consul answers `true` to the deletion of a key that is gone, so the key is looked up first. */
+async function remove(key: string, query: string): Promise<void> {
+  if ((await get(pathOf(key, "consistent")).catch(nullIfMissing)) === null) {
+    throw changed();
+  }
+  await change("DELETE", pathOf(key, query));
+}
+
+function changed(): ApiError {
+  return new ApiError(409, "changed", "the key has changed since it was read");
 }
 
 export function ConsulKeys({ position }: { position: Position }) {
@@ -45,19 +57,21 @@ export function ConsulKeys({ position }: { position: Position }) {
 }
 
 export function ConsulValue({ position }: { position: Position }) {
-  const polled = usePoll<[Entry]>(pathOf(position.key), REFRESH_MS);
+  const denial = useWriteObstacle("system", spellText(position.key));
   const versionOf = ([{ Value, Flags, Session, ModifyIndex }]: [Entry]): Version => ({
     tag: String(ModifyIndex),
     value: excerpt(fromBase64(Value)),
     // A write must repeat the flags, and JSON has rounded these.
-    editObstacle: !Number.isSafeInteger(Flags) && "An edit could not keep flags this large.",
+    editObstacle: denial || (!Number.isSafeInteger(Flags) && "An edit could not keep flags this large."),
+    deleteObstacle: denial,
     editEffect: "The key keeps its flags.",
     deleteEffect: Boolean(Session) && "A session holds it as a lock.",
     save: (value) => change("PUT", pathOf(position.key, `cas=${ModifyIndex}&flags=${Flags}`), value),
-    remove: (isForced) => change("DELETE", pathOf(position.key, isForced ? "" : `cas=${ModifyIndex}`)),
+    remove: (isForced) => remove(position.key, isForced ? "" : `cas=${ModifyIndex}`),
+    create: { effect: "The key gets its old flags, and no session.", run: (value) => change("PUT", pathOf(position.key, `cas=0&flags=${Flags}`), value) },
   });
   return (
-    <Editor position={position} polled={polled} versionOf={versionOf}>
+    <Editor position={position} path={pathOf(position.key)} versionOf={versionOf}>
       {([entry]) => {
         const value = excerpt(fromBase64(entry.Value));
         return (

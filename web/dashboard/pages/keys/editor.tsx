@@ -1,12 +1,14 @@
 // Edits and deletes the key that is shown. A change names the version that the user has seen, so it never overwrites a later one.
 
 import type { ComponentChildren } from "preact";
-import { useState } from "preact/hooks";
-import { useAsk } from "../../components/confirmation";
+import { type Outcome, useAsk } from "../../components/confirmation";
 import { Empty, Loaded, Notice } from "../../components/states";
-import type { Polled } from "../../lib/poll";
-import { spellText, unspell } from "./excerpt";
-import { type Excerpt, type Position, ValueText } from "./view";
+import { ApiError, get, toApiError } from "../../lib/api";
+import { bytes } from "../../lib/format";
+import { usePoll } from "../../lib/poll";
+import { type Draft, useDraft } from "./drafts";
+import { DATA_BYTES_MAX, spellText, unspell } from "./excerpt";
+import { type Excerpt, nameOf, type Position, REFRESH_MS, ValueText } from "./view";
 
 /** A text area turns a carriage return into a line feed, and does not show a format character. */
 const UNTYPABLE = /[\r\p{Cf}]/u;
@@ -23,52 +25,64 @@ export interface Version {
   /** What else an edit or a deletion does. */
   editEffect: string;
   deleteEffect?: string | false;
-  save: (value: Blob) => Promise<unknown>;
+  save: (value: Blob) => Outcome;
   /** With `isForced`, it deletes any version. */
-  remove: (isForced: boolean) => Promise<unknown>;
-}
-
-interface Draft {
-  base: Version;
-  text: string;
-  /** Whether `text` has escapes. */
-  isSpelled: boolean;
+  remove: (isForced: boolean) => Outcome;
+  /** Writes the key anew once it is gone, unless somebody else has done so. Not every model can. */
+  create?: { effect: string; run: (value: Blob) => Outcome };
 }
 
 interface EditorProps<T> {
   position: Position;
-  polled: Polled<T>;
+  /** Where the key is read. */
+  path: string;
   versionOf: (data: T) => Version;
   children: (data: T) => ComponentChildren;
 }
 
 /** Shows a key with its buttons. A draft outlasts the key's deletion and any failure, so that no typing is lost. */
-export function Editor<T>({ position, polled, versionOf, children }: EditorProps<T>) {
-  const [draft, setDraft] = useState<Draft>();
-  const current = polled.data === undefined ? undefined : versionOf(polled.data);
+export function Editor<T>({ position, path, versionOf, children }: EditorProps<T>) {
+  const polled = usePoll<T>(path, REFRESH_MS);
+  const [draft, setDraft] = useDraft(position);
+  const current = polled.data === undefined ? undefined : tellingGone(versionOf(polled.data), path);
+  const isGone = polled.error?.status === 404;
   return (
     <>
       {draft ? (
-        <Form position={position} draft={draft} current={current} onChange={setDraft} />
+        <Form position={position} draft={draft} current={current} isGone={isGone} onChange={setDraft} />
       ) : (
         current && <Buttons position={position} version={current} onEdit={setDraft} />
       )}
-      {polled.error?.status === 404 ? <Empty icon="search" title="There is no such key" /> : <Loaded polled={polled}>{children}</Loaded>}
+      {isGone ? <Empty icon="search" title="There is no such key" /> : <Loaded polled={polled}>{children}</Loaded>}
     </>
   );
+}
+
+/** The APIs refuse a change alike whether the key was written or deleted, so a refusal is followed by a read. */
+function tellingGone(version: Version, path: string): Version {
+  async function explained(change: Outcome) {
+    try {
+      return (await change) ?? undefined;
+    } catch (thrown) {
+      const isMissing = (error: unknown) => toApiError(error).status === 404;
+      const isGone = toApiError(thrown).code === "changed" && (await get(path).then(() => false, isMissing));
+      throw isGone ? new ApiError(404, "gone", "the key is gone: it was deleted or has expired since it was read") : thrown;
+    }
+  }
+  return { ...version, save: (value) => explained(version.save(value)), remove: (isForced) => explained(version.remove(isForced)) };
 }
 
 function Buttons({ position, version, onEdit }: { position: Position; version: Version; onEdit: (draft: Draft) => void }) {
   const ask = useAsk();
   const { value, deleteObstacle, deleteEffect, remove } = version;
   const editObstacle = value && (version.editObstacle || (value.is_truncated && "The value is too large to edit here."));
-  const order = (label: string, isForced: boolean) => ({ label, run: async () => void (await remove(isForced)) });
+  const order = (label: string, isForced: boolean) => ({ label, run: () => remove(isForced) });
   const content = (
     <p>
       This deletes the key from {placeOf(position)}. {deleteEffect}
     </p>
   );
-  const askToDelete = () => ask({ ...order("Delete", false), override: order("Delete anyway", true), subject: position.key, content, result: "The key is deleted." });
+  const askToDelete = () => ask({ ...order("Delete", false), override: order("Delete anyway", true), subject: nameOf(position.key), content, result: "The key is deleted." });
   return (
     <div class="actions key-actions">
       {value && (
@@ -88,28 +102,38 @@ interface FormProps {
   position: Position;
   draft: Draft;
   current?: Version;
+  isGone: boolean;
   onChange: (draft?: Draft) => void;
 }
 
-function Form({ position, draft, current, onChange }: FormProps) {
+function Form({ position, draft, current, isGone, onChange }: FormProps) {
   const ask = useAsk();
   const { base, text, isSpelled } = draft;
   const newer = current && current.tag !== base.tag ? current : undefined;
+  const creation = isGone ? base.create : undefined;
+  const value = isSpelled ? unspell(text) : new Blob([text]);
+  const isTooLarge = value.size > DATA_BYTES_MAX;
+  const label = creation ? "Create it again" : "Save";
 
   function submit(event: Event) {
     event.preventDefault();
-    const value = isSpelled ? unspell(text) : new Blob([text]);
     // While the tag is the same, the latest reading has the more exact expiry.
     const { save, editEffect } = newer || !current ? base : current;
+    const { effect, run } = creation ?? { effect: editEffect, run: save };
     const content = (
       <>
         <p>
-          This writes the value below to {placeOf(position)}. {editEffect}
+          This writes the value below to {placeOf(position)}. {effect}
         </p>
         <ValueText label="New value" value={{ text, is_binary: false, size_bytes: value.size, is_truncated: false }} isExact />
       </>
     );
-    ask({ label: "Save", subject: position.key, content, result: "The value is saved.", run: () => save(value).then(() => onChange()) });
+    async function write() {
+      const surprise = await run(value);
+      onChange();
+      return surprise ?? undefined;
+    }
+    ask({ label, subject: nameOf(position.key), content, result: "The value is saved.", run: write });
   }
 
   return (
@@ -125,6 +149,8 @@ function Form({ position, draft, current, onChange }: FormProps) {
         onInput={(event) => onChange({ ...draft, text: event.currentTarget.value })}
       />
       {isSpelled && <small class="muted">Write a byte as \xNN, and a backslash as \\.</small>}
+      {isTooLarge && <Notice tone="warning">The text is larger than {bytes(DATA_BYTES_MAX)}, which is the most that can be saved here.</Notice>}
+      {isGone && <Notice tone="warning">The key is gone since you began.{!creation && " Copy your text: only a client of this model can create the key again."}</Notice>}
       {newer && (
         <Notice tone="warning">
           The key has changed since you began. Its new value is below.{" "}
@@ -137,7 +163,9 @@ function Form({ position, draft, current, onChange }: FormProps) {
         <button type="button" class="button" onClick={() => onChange()}>
           Discard changes
         </button>
-        <button class="button primary">Save</button>
+        <button class="button primary" disabled={isTooLarge || (isGone && !creation)}>
+          {label}
+        </button>
       </div>
     </form>
   );

@@ -25,7 +25,6 @@ export function EtcdKeys({ position }: { position: Position }) {
 }
 
 export function EtcdValue({ position }: { position: Position }) {
-  const polled = usePoll<Value>(valuePath(position), REFRESH_MS);
   const versionOf = (found: Value) => ({
     ...taggedVersion(position, found),
     value: found.value,
@@ -33,7 +32,7 @@ export function EtcdValue({ position }: { position: Position }) {
     deleteEffect: found.lease !== null && "It has a lease, so a client may hold it as a lock.",
   });
   return (
-    <Editor position={position} polled={polled} versionOf={versionOf}>
+    <Editor position={position} path={valuePath(position)} versionOf={versionOf}>
       {({ value, create_revision, mod_revision, version, lease }) => (
         <>
           <Facts

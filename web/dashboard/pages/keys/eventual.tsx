@@ -2,12 +2,13 @@ import { Facts } from "../../components/basics";
 import { Loaded, Notice } from "../../components/states";
 import { get, send, withQuery } from "../../lib/api";
 import { age } from "../../lib/format";
-import { usePoll } from "../../lib/poll";
 import { type Page, useScan } from "../../lib/scan";
 import { Editor, type Version } from "./editor";
 import { excerpt, fromBase64, spell, spellText } from "./excerpt";
+import { isPattern, literalStart, matcher } from "./pattern";
 import { Items } from "./redis";
-import { flatRow, KeyList, type Position, REFRESH_MS, ValueText } from "./view";
+import { useWriteObstacle } from "./rights";
+import { flatRow, KeyList, type Position, ValueText } from "./view";
 
 const ITEMS_SHOWN_MAX = 100;
 
@@ -22,6 +23,13 @@ interface Entry {
   /** A write that passes it replaces exactly what was read. */
   context?: string;
   ttl_ms?: number;
+}
+
+/** The answer to a change. */
+interface Written {
+  /** Whether it has created the key, or deleted the last of its values. */
+  changed: boolean;
+  entry?: Entry | null;
 }
 
 function decode(value: Bytes): Uint8Array {
@@ -44,12 +52,14 @@ function keysPath(keyspace: string): string {
 
 export function EventualKeys({ position }: { position: Position }) {
   const { keyspace, prefix, cursor } = position;
-  const path = `${keysPath(keyspace)}?prefix=${encoded(prefix)}`;
-  const listing = useScan(path, cursor, async (from, signal) => {
+  const path = `${keysPath(keyspace)}?prefix=${encoded(literalStart(prefix))}`;
+  const matches = matcher(prefix);
+  const listing = useScan(`${keyspace} ${prefix}`, cursor, async (from, signal) => {
     // The scan is in the order of the ring, so a key named like the prefix is looked up first. If that fails, the scan still finds it.
     const exact = prefix && !from ? await get<Entry>(`${keysPath(keyspace)}/${encoded(prefix)}`, signal).catch(() => null) : null;
     const { entries, next } = await get<Page<Entry>>(from ? `${path}&cursor=${encodeURIComponent(from)}` : path, signal);
-    return { entries: [...(exact?.key ? [exact] : []), ...entries].map(({ key, type }) => [spelled(key), type] as const), next };
+    const found = [...(exact?.key ? [exact] : []), ...entries].map(({ key, type }) => [spelled(key), type] as const);
+    return { entries: found.filter(([key]) => !isPattern(prefix) || matches(key)), next };
   });
   const command = `curl -X PUT ${location.origin}/althing/v1/${keysPath(keyspace)}/greeting -d hello`;
   return (
@@ -65,6 +75,7 @@ export function EventualKeys({ position }: { position: Position }) {
 export function EventualValue({ position }: { position: Position }) {
   const path = `${keysPath(position.keyspace)}/${encoded(position.key)}`;
   const show = (value: Bytes) => excerpt(decode(value));
+  const denial = useWriteObstacle(position.keyspace, position.key);
   const versionOf = ({ values = [], context = "", ttl_ms }: Entry): Version => {
     const latest = values.at(-1);
     // A write without an expiry would remove the key's.
@@ -73,14 +84,17 @@ export function EventualValue({ position }: { position: Position }) {
     return {
       tag: context,
       value: latest === undefined ? null : show(latest),
+      editObstacle: denial,
+      deleteObstacle: denial,
       editEffect: `${values.length > 1 ? `It replaces all ${values.length} siblings. ` : ""}A value that another client has written meanwhile stays as a sibling.`,
       deleteEffect: "What another client has written meanwhile stays.",
-      save: (value) => send("PUT", withQuery(path, { context, ttl_ms: remaining() }), value),
-      remove: () => send("DELETE", withQuery(path, { context })),
+      save: async (value) => afterSaving(await send("PUT", withQuery(path, { context, ttl_ms: remaining() }), value)),
+      remove: async () => afterDeleting(await send("DELETE", withQuery(path, { context }))),
+      create: { effect: "The key gets no expiry.", run: async (value) => afterSaving(await send("PUT", withQuery(path, { context }), value)) },
     };
   };
   return (
-    <Editor position={position} polled={usePoll<Entry>(path, REFRESH_MS)} versionOf={versionOf}>
+    <Editor position={position} path={path} versionOf={versionOf}>
       {({ type, values = [], members = [], fields = [], ttl_ms }) => {
         const pairs = [...members.map((member) => [null, member] as const), ...fields];
         const items = pairs.slice(0, ITEMS_SHOWN_MAX).map(([label, value]) => ({ label: label === null ? null : show(label), value: show(value) }));
@@ -102,4 +116,16 @@ export function EventualValue({ position }: { position: Position }) {
       }}
     </Editor>
   );
+}
+
+function afterSaving({ entry }: Written): string | undefined {
+  return (entry?.values?.length ?? 0) > 1 ? "The value is saved, beside a sibling that another client has written." : undefined;
+}
+
+function afterDeleting({ changed, entry }: Written): string | undefined {
+  const { values = [], members = [], fields = [] } = entry ?? {};
+  if (values.length + members.length + fields.length > 0) {
+    return "A newer value stays: only what you saw is deleted.";
+  }
+  return changed ? undefined : "The key was gone already.";
 }

@@ -2,8 +2,8 @@
 
 import type { Excerpt } from "./view";
 
-/** As much as the server shows of an etcd value. */
-const DATA_BYTES_MAX = 64 << 10;
+/** As much as the server shows of an etcd value, and lets the page write. */
+export const DATA_BYTES_MAX = 64 << 10;
 
 export function fromBase64(text: string | null): Uint8Array {
   return Uint8Array.from(atob(text ?? ""), (character) => character.charCodeAt(0));

@@ -5,11 +5,12 @@ import { Empty } from "../../components/states";
 import { link, navigate } from "../../lib/location";
 import type { PageProps } from "../props";
 import { ConsulKeys, ConsulValue } from "./consul";
+import { identityOf } from "./drafts";
 import { EtcdKeys, EtcdValue } from "./etcd";
 import { EventualKeys, EventualValue } from "./eventual";
 import { RedisKeys, RedisValue } from "./redis";
 import { Ring } from "./ring";
-import { Breadcrumbs, linkTo, type Position } from "./view";
+import { Breadcrumbs, linkTo, nameOf, type Position } from "./view";
 import { Znode, Znodes } from "./zookeeper";
 
 type View = ComponentType<{ position: Position }>;
@@ -22,6 +23,9 @@ const MODELS: Record<string, { Keys: View; Value: View }> = {
   eventual: { Keys: EventualKeys, Value: EventualValue },
   consul: { Keys: ConsulKeys, Value: ConsulValue },
 };
+
+const PATTERN_LABEL = "Key or prefix, or a pattern: *:43*";
+const SEARCH_LABELS: Record<string, string> = { zookeeper: "Path, such as /app/", redis: PATTERN_LABEL, eventual: PATTERN_LABEL };
 
 /** No keyspace can have this name. */
 const CONSUL_KV = { name: "Consul KV", model: "consul" };
@@ -41,16 +45,16 @@ export function KeysPage({ parameters, overview }: PageProps) {
       <div class="toolbar">
         <Select label="Keyspace" value={position.keyspace} options={keyspaces.map(({ name }) => name)} onSelect={(keyspace) => navigate(link("keys", { keyspace }))} />
         {model === "redis" && <Select label="Database" value={position.db || "0"} options={REDIS_DATABASES} onSelect={(db) => move({ db })} />}
-        <Search label={model === "zookeeper" ? "Path, such as /app/" : "Key or prefix"} value={position.prefix} onSearch={(prefix) => move({ prefix })} />
+        <Search label={SEARCH_LABELS[model] ?? "Key or prefix"} value={position.prefix} onSearch={(prefix) => move({ prefix })} />
       </div>
       <div class={position.key ? "split selected" : "split"}>
         <Card title={<Breadcrumbs position={position} />} aside={`${model} model`}>
           <Keys position={position} />
         </Card>
         {position.key ? (
-          <Card title={<span class="mono wrap">{position.key}</span>}>
+          <Card title={<span class="mono wrap">{nameOf(position.key)}</span>}>
             {/* A draft belongs to one key. */}
-            <Value key={JSON.stringify([position.keyspace, position.db, position.key])} position={position} />
+            <Value key={identityOf(position)} position={position} />
           </Card>
         ) : (
           <div class="card placeholder">

@@ -2,11 +2,11 @@ import { type Column, Facts, Table } from "../../components/basics";
 import { Loaded } from "../../components/states";
 import { get, withQuery } from "../../lib/api";
 import { age, bytes, integer, plural } from "../../lib/format";
-import { usePoll } from "../../lib/poll";
 import { useScan } from "../../lib/scan";
 import { Editor } from "./editor";
+import { isPattern } from "./pattern";
 import { type Changeable, taggedVersion, valuePath } from "./tagged";
-import { type Excerpt, flatRow, KeyList, type Listing, type Position, REFRESH_MS, ValueText } from "./view";
+import { type Excerpt, flatRow, KeyList, type Listing, type Position, ValueText } from "./view";
 
 interface Item {
   label: Excerpt | null;
@@ -52,7 +52,7 @@ const TITLES: Record<string, [string | null, string]> = {
 
 export function RedisKeys({ position }: { position: Position }) {
   const { keyspace, db, prefix, cursor } = position;
-  const path = (from?: string) => withQuery("dashboard/keys", { keyspace, db, prefix, cursor: from });
+  const path = (from?: string) => withQuery("dashboard/keys", { keyspace, db, [isPattern(prefix) ? "pattern" : "prefix"]: prefix, cursor: from });
   const listing = useScan(path(), cursor, (from, signal) => get<Listing>(path(from), signal));
   const command =
     keyspace === "memcached"
@@ -63,7 +63,6 @@ export function RedisKeys({ position }: { position: Position }) {
 }
 
 export function RedisValue({ position }: { position: Position }) {
-  const polled = usePoll<Value>(valuePath(position), REFRESH_MS);
   const versionOf = (found: Value) => ({
     ...taggedVersion(position, found),
     value: found.value,
@@ -71,7 +70,7 @@ export function RedisValue({ position }: { position: Position }) {
     deleteEffect: !found.value && `The ${found.kind} has ${[plural(found.len, "item"), ...(found.groups?.length ? [plural(found.groups.length, "consumer group")] : [])].join(" and ")}.`,
   });
   return (
-    <Editor position={position} polled={polled} versionOf={versionOf}>
+    <Editor position={position} path={valuePath(position)} versionOf={versionOf}>
       {(found) => (
         <>
           <Facts

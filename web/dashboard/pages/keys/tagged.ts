@@ -2,7 +2,8 @@
 
 import { send, withQuery } from "../../lib/api";
 import type { Version } from "./editor";
-import type { Position } from "./view";
+import { DENIAL } from "./rights";
+import { EMPTY_NAME, type Position } from "./view";
 
 export interface Changeable {
   tag: string;
@@ -11,16 +12,19 @@ export interface Changeable {
 }
 
 export function valuePath({ keyspace, db, key }: Position, if_tag?: string): string {
-  return withQuery("dashboard/value", { keyspace, db, key, if_tag });
+  return withQuery("dashboard/value", { keyspace, db, key: key === EMPTY_NAME ? "" : key, if_tag });
 }
 
 export function taggedVersion(position: Position, { tag, may_edit, may_delete }: Changeable): Omit<Version, "editEffect"> {
-  const denial = "Your roles do not allow this change.";
+  const change = async (method: "PUT" | "DELETE", ifTag: string, value?: Blob) => void (await send(method, valuePath(position, ifTag), value));
+  const create = { effect: "The key gets no lease and no expiry.", run: (value: Blob) => change("PUT", "none", value) };
   return {
     tag,
-    editObstacle: !may_edit && denial,
-    deleteObstacle: !may_delete && denial,
-    save: (value) => send("PUT", valuePath(position, tag), value),
-    remove: (isForced) => send("DELETE", valuePath(position, isForced ? "*" : tag)),
+    editObstacle: !may_edit && DENIAL,
+    deleteObstacle: !may_delete && DENIAL,
+    save: (value) => change("PUT", tag, value),
+    remove: (isForced) => change("DELETE", isForced ? "*" : tag),
+    // Only an item's client knows its flags.
+    create: position.keyspace === "memcached" ? undefined : create,
   };
 }

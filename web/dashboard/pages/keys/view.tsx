@@ -6,6 +6,7 @@ import { Icon } from "../../components/icons";
 import { Empty } from "../../components/states";
 import { bytes } from "../../lib/format";
 import { link } from "../../lib/location";
+import { isPattern } from "./pattern";
 
 export const REFRESH_MS = 2000;
 
@@ -16,6 +17,13 @@ export interface Position {
   prefix: string;
   cursor: string;
   key: string;
+}
+
+/** Stands in the address for Redis' key with an empty name. No other key is spelled so, since a backslash is doubled. */
+export const EMPTY_NAME = String.raw`\empty`;
+
+export function nameOf(key: string): string {
+  return key === EMPTY_NAME ? "(empty name)" : key;
 }
 
 export function linkTo(position: Position, change: Partial<Position>): string {
@@ -54,8 +62,9 @@ export function pathRow(position: Position, key: string, isFolder: boolean): Row
 }
 
 /** The row of a key, in a model without folders. */
-export function flatRow(position: Position, { key, kind, memory_bytes }: Listing["entries"][number]): Row {
-  return { name: key, href: linkTo(position, { key }), isFolder: false, isSelected: key === position.key, note: kind, sizeBytes: memory_bytes };
+export function flatRow(position: Position, { key: name, kind, memory_bytes }: Listing["entries"][number]): Row {
+  const key = name || EMPTY_NAME;
+  return { name: nameOf(key), href: linkTo(position, { key }), isFolder: false, isSelected: key === position.key, note: kind, sizeBytes: memory_bytes };
 }
 
 interface ListProps {
@@ -73,7 +82,7 @@ export function KeyList({ position, rows, next, progress, isScan, command }: Lis
   if (rows.length === 0 && next === null && !position.cursor) {
     return position.prefix.length > 0 && position.prefix !== "/" ? (
       <Empty icon="search" title="No match">
-        No key that you may read starts with this prefix.
+        No key that you may read {isScan && isPattern(position.prefix) ? "matches this pattern" : "starts with this prefix"}.
       </Empty>
     ) : (
       <Empty icon="keys" title="No keys yet" command={command}>
@@ -98,7 +107,7 @@ export function KeyList({ position, rows, next, progress, isScan, command }: Lis
         ))}
       </ul>
       {isScan && (next !== null || position.cursor) && (
-        <footer class="muted">This is one page of a scan. Keys that sort between these may be on other pages: search for a prefix to find them.</footer>
+        <footer class="muted">This is one page of a scan. Keys that sort between these may be on other pages: search for a prefix or a pattern to find them.</footer>
       )}
       <Pager cursor={position.cursor} next={next} progress={progress} linkTo={(cursor) => linkTo(position, { cursor })} />
     </>

@@ -4,7 +4,8 @@ import { send, withQuery } from "../../lib/api";
 import { bytes, integer, time } from "../../lib/format";
 import { usePoll } from "../../lib/poll";
 import { Editor, type Version } from "./editor";
-import { excerpt, fromBase64 } from "./excerpt";
+import { excerpt, fromBase64, spellText } from "./excerpt";
+import { useWriteObstacle } from "./rights";
 import { folderOf, KeyList, linkTo, type Position, REFRESH_MS, type Row, ValueText } from "./view";
 
 interface Node {
@@ -21,15 +22,15 @@ function nodePath(keyspace: string): string {
   return `zookeeper/${encodeURIComponent(keyspace)}/node`;
 }
 
-function useNode(keyspace: string, parameters: { path: string; after?: string; limit?: number }) {
-  return usePoll<Node>(withQuery(nodePath(keyspace), parameters), REFRESH_MS);
-}
-
 export function Znodes({ position }: { position: Position }) {
   const prefix = position.prefix.startsWith("/") ? position.prefix : `/${position.prefix}`;
   const folder = folderOf(prefix);
   const start = prefix.slice(folder.length);
-  const parent = useNode(position.keyspace, { path: folder.slice(0, -1) || "/", after: position.cursor || justBefore(start) });
+  const pathTo = (parameters: { path: string; after?: string; limit?: number }) => withQuery(nodePath(position.keyspace), parameters);
+  const parent = usePoll<Node>(pathTo({ path: folder.slice(0, -1) || "/", after: position.cursor || justBefore(start) }), REFRESH_MS);
+  // A user may have the right to a node, and none to its parent.
+  const exact = usePoll<Node>(parent.error?.status === 403 && start ? pathTo({ path: prefix, limit: 1 }) : null, REFRESH_MS).data;
+  const polled = exact ? { data: { children: [{ name: start, num_children: exact.stat.num_children }], more: false } } : parent;
   const row = ({ name, num_children }: Node["children"][number]): Row => {
     const key = folder + name;
     const isFolder = num_children > 0;
@@ -37,7 +38,7 @@ export function Znodes({ position }: { position: Position }) {
     return { name, href, isFolder, isSelected: key === position.key, note: isFolder ? integer(num_children) : undefined };
   };
   return (
-    <Loaded polled={parent}>
+    <Loaded<Pick<Node, "children" | "more">> polled={polled}>
       {({ children, more }) => (
         <KeyList
           position={position}
@@ -52,17 +53,19 @@ export function Znodes({ position }: { position: Position }) {
 
 export function Znode({ position }: { position: Position }) {
   const path = (if_mzxid: string) => withQuery(nodePath(position.keyspace), { path: position.key, if_mzxid });
+  const denial = useWriteObstacle(position.keyspace, spellText(position.key));
   const versionOf = ({ data, stat }: Node): Version => ({
     tag: stat.mzxid,
     value: excerpt(fromBase64(data)),
-    deleteObstacle: stat.num_children > 0 && "A node with children cannot be deleted.",
+    editObstacle: denial,
+    deleteObstacle: denial || (stat.num_children > 0 && "A node with children cannot be deleted."),
     editEffect: "Its watches fire.",
     deleteEffect: stat.ephemeral_owner !== null && "It is ephemeral, so a client may hold it as a lock.",
-    save: (value) => send("PUT", path(stat.mzxid), value),
-    remove: (isForced) => send("DELETE", path(isForced ? "*" : stat.mzxid)),
+    save: async (value) => void (await send("PUT", path(stat.mzxid), value)),
+    remove: async (isForced) => void (await send("DELETE", path(isForced ? "*" : stat.mzxid))),
   });
   return (
-    <Editor position={position} polled={useNode(position.keyspace, { path: position.key, limit: 1 })} versionOf={versionOf}>
+    <Editor position={position} path={withQuery(nodePath(position.keyspace), { path: position.key, limit: 1 })} versionOf={versionOf}>
       {({ lifetime, data, stat, acl }) => (
         <>
           <Facts

@@ -3,7 +3,12 @@
 import { Facts, Prose } from "../../components/basics";
 import { bytes, integer, rate, sentence, time } from "../../lib/format";
 import { link } from "../../lib/location";
+import { usePoll } from "../../lib/poll";
+import type { Trace } from "../traces/model";
 import { type Example, labelsOf, millis, type Row } from "./model";
+
+const SCRIPT_CALL = /^(eval|fcall|exec$)/;
+const TRACE_INTERVAL_MS = 60_000;
 
 export function Details({ row, query }: { row: Row; query: Partial<Record<string, string>> }) {
   const labels = Object.entries(labelsOf(row)).filter(([, label]) => label !== null);
@@ -53,6 +58,9 @@ export function Details({ row, query }: { row: Row; query: Partial<Record<string
 
 function Request({ title, example }: { title: string; example: Example }) {
   const { operation, keyspace, client, member, ended_unix_ms, duration_ms, error, trace_id } = example;
+  // Rows have a fixed set of names, so only the trace knows which script has run.
+  const trace = usePoll<Trace>(trace_id !== null && SCRIPT_CALL.test(operation) ? `traces/${trace_id}` : null, TRACE_INTERVAL_MS, true).data;
+  const script = trace?.spans.find(({ attributes }) => attributes.script)?.attributes.script;
   return (
     <section aria-label={title}>
       <h3>{title}</h3>
@@ -60,6 +68,11 @@ function Request({ title, example }: { title: string; example: Example }) {
         <span class="mono">{operation}</span> took <b>{millis(duration_ms)}</b>
         {error !== null && ` (${error})`}. {trace_id === null ? <span class="muted">No trace was kept.</span> : <a href={link("traces", { id: trace_id })}>Open its trace</a>}
       </p>
+      {script && (
+        <p>
+          {operation.startsWith("fcall") ? "Function" : "Script"} <span class="mono wrap">{script}</span>
+        </p>
+      )}
       <p class="muted">
         From {client}
         {keyspace !== null && `, in keyspace ${keyspace}`}, answered by {member} at {time(ended_unix_ms)}

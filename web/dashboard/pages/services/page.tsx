@@ -6,10 +6,12 @@ import type { PageProps } from "../props";
 import { Instances } from "./instances";
 import { Routes } from "./routes";
 import { ServiceList, useServices } from "./summary";
+import { useTraffic } from "./traffic";
 
 export function ServicesPage({ parameters, overview }: PageProps) {
   const [service, filter] = [parameters.get("service"), parameters.get("filter") ?? ""];
   const services = useServices();
+  const traffic = useTraffic();
   const matches = (...names: string[]) => names.some((name) => name.toLowerCase().includes(filter.toLowerCase()));
   const search = (label: string) => (
     <div class="toolbar">
@@ -22,8 +24,8 @@ export function ServicesPage({ parameters, overview }: PageProps) {
   return service === null ? (
     <>
       {search("Route or service name")}
-      <Routes matches={matches} overview={overview} />
-      <ServiceList polled={services} matches={matches} />
+      <Routes matches={matches} overview={overview} traffic={traffic} />
+      <ServiceList polled={services} matches={matches} traffic={traffic} />
     </>
   ) : (
     <>
@@ -31,7 +33,7 @@ export function ServicesPage({ parameters, overview }: PageProps) {
         <Icon name="back" /> All services
       </a>
       {search("Instance, address, node or tag")}
-      <Instances service={service} matches={matches} />
+      <Instances service={service} matches={matches} ejected={traffic.ejectedOf(service)} />
     </>
   );
 }

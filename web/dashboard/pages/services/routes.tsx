@@ -6,7 +6,7 @@ import { duration, integer, NONE, percent, rate } from "../../lib/format";
 import { quantile } from "../../lib/histogram";
 import { althing, link } from "../../lib/location";
 import { usePoll } from "../../lib/poll";
-import { errorShare, type Traffic, useTraffic } from "./traffic";
+import { errorShare, type Gateways, type Traffic } from "./traffic";
 
 const INTERVAL_MS = 3000;
 const ROUTES_SHOWN_MAX = 200;
@@ -18,6 +18,10 @@ interface Route {
   name: string;
   service?: string;
   redirect?: string;
+  /** Fixed addresses, instead of a service. */
+  backends?: string | string[];
+  /** The directory of a route that serves files. */
+  root?: string;
   /** Each is `service=weight`. */
   split?: string | string[];
   host?: string | string[];
@@ -28,10 +32,10 @@ interface Route {
 interface RoutesProps {
   matches: (...names: string[]) => boolean;
   overview: Overview;
+  traffic: Gateways;
 }
 
-export function Routes({ matches, overview }: RoutesProps) {
-  const traffic = useTraffic();
+export function Routes({ matches, overview, traffic }: RoutesProps) {
   const stored = usePoll<{ routes: Route[] }>("routes", INTERVAL_MS);
   // Reading the routes needs a quorum. Without one, the gateways still name those that they serve.
   const polled = stored.data || traffic.names.length === 0 ? stored : { ...stored, data: { routes: traffic.names.map((name): Route => ({ name })) } };
@@ -72,12 +76,16 @@ export function Routes({ matches, overview }: RoutesProps) {
   );
 }
 
-function Destination({ route: { service, redirect, split, policy = "p2c" } }: { route: Route }) {
+function Destination({ route: { service, redirect, split, backends, root, policy = "p2c" } }: { route: Route }) {
   if (service) {
     return <Lines main={<a href={link("services", { service })}>{service}</a>} detail={policy} />;
   }
-  if (split) {
-    return <Lines main={[split].flat().join(", ")} detail={policy} />;
+  const targets = [split ?? backends ?? []].flat();
+  if (targets.length > 0) {
+    return <Lines main={targets.join(", ")} detail={policy} />;
+  }
+  if (root) {
+    return <Lines main={root} detail="files" />;
   }
   return redirect ? <Lines main={redirect} detail="redirect" /> : <>{NONE}</>;
 }

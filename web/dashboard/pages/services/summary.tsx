@@ -5,6 +5,7 @@ import { Empty, Loaded } from "../../components/states";
 import { integer, plural, sum } from "../../lib/format";
 import { althing, link } from "../../lib/location";
 import { type Polled, usePoll } from "../../lib/poll";
+import type { Gateways } from "./traffic";
 
 const INTERVAL_MS = 3000;
 const SERVICES_SHOWN_MAX = 200;
@@ -20,13 +21,13 @@ export interface Service {
   output: string | null;
 }
 
-const COLUMNS: Column<Service>[] = [
+const COLUMNS: Column<Service & { ejected: number }>[] = [
   { title: "Service", cell: ({ name }) => <a class="row-link" href={link("services", { service: name })}>{name}</a>, class: "strong wrap" },
   {
     title: "Instances",
     cell: (service) => (
-      <Badge tone={isDown(service) ? "bad" : service.passing < size(service) ? "warning" : "good"} hasDot>
-        {integer(service.passing)} of {integer(size(service))} passing
+      <Badge tone={isDown(service) ? "bad" : service.passing < size(service) || service.ejected > 0 ? "warning" : "good"} hasDot>
+        {standing(service.passing, size(service), service.ejected)}
       </Badge>
     ),
   },
@@ -42,13 +43,19 @@ export function isDown(service: Service): boolean {
   return service.critical === size(service);
 }
 
-function size({ passing, warning, critical }: Service): number {
+/** The checks' verdict, and the gateways' if that differs. */
+export function standing(passing: number, all: number, ejected: number): string {
+  return `${integer(passing)} of ${integer(all)} passing${ejected > 0 ? `, ${integer(ejected)} ejected` : ""}`;
+}
+
+export function size({ passing, warning, critical }: Service): number {
   return passing + warning + critical;
 }
 
-export function ServiceList({ polled, matches }: { polled: Polled<Service[]>; matches: (name: string) => boolean }) {
-  const all = polled.data ?? [];
-  const rows = all.filter(({ name }) => matches(name)).sort((a, b) => a.passing / size(a) - b.passing / size(b)).slice(0, SERVICES_SHOWN_MAX);
+export function ServiceList({ polled, matches, traffic }: { polled: Polled<Service[]>; matches: (name: string) => boolean; traffic: Gateways }) {
+  const all = (polled.data ?? []).map((service) => ({ ...service, ejected: traffic.ejectedOf(service.name).size }));
+  const share = (service: (typeof all)[number]) => (service.passing - service.ejected) / size(service);
+  const rows = all.filter(({ name }) => matches(name)).sort((a, b) => share(a) - share(b)).slice(0, SERVICES_SHOWN_MAX);
   return (
     <Card title="Services" aside={all.length > 0 && `${plural(sum(all.map(size)), "instance")} of ${plural(all.length, "service")}`}>
       <Loaded polled={polled}>

@@ -18,6 +18,8 @@ export interface RouteFigures {
   retries: number;
   breaker: Breaker;
   backends: Partial<Record<"available" | "ejected" | "unhealthy", number>>;
+  /** Backends that the gateway avoids for their errors, whatever their checks say. */
+  ejected: { service: string; address: string }[];
 }
 
 interface Reading {
@@ -41,8 +43,17 @@ export interface Traffic {
   recent?: Rates;
 }
 
-/** `hasGateway` is unknown until the first reading, and while only a member that did not answer could have a gateway. */
-export function useTraffic(): { hasGateway?: boolean; names: string[]; unanswered: string[]; of: (route: string) => Traffic } {
+export interface Gateways {
+  /** Unknown until the first reading, and while only a member that did not answer could have a gateway. */
+  hasGateway?: boolean;
+  names: string[];
+  unanswered: string[];
+  of: (route: string) => Traffic;
+  /** The addresses of a service that some gateway has ejected, each with the routes that avoid it. */
+  ejectedOf: (service: string) => Map<string, string[]>;
+}
+
+export function useTraffic(): Gateways {
   const { data } = usePoll<Reading>("dashboard/gateways", INTERVAL_MS);
   const history = useSteps(data, HISTORY_LENGTH, ratesBetween);
   const of = (name: string): Traffic => {
@@ -53,10 +64,15 @@ export function useTraffic(): { hasGateway?: boolean; names: string[]; unanswere
       recent: recent.length > 0 ? combine(recent, recent.length) : undefined,
     };
   };
+  const ejections = (data?.gateways ?? []).flatMap(({ routes }) => routes.flatMap(({ name, ejected }) => ejected.map((backend) => ({ ...backend, name }))));
+  const ejectedOf = (service: string) => {
+    const own = ejections.filter((ejection) => ejection.service.toLowerCase() === service.toLowerCase());
+    return new Map([...Map.groupBy(own, ({ address }) => address)].map(([address, all]) => [address, [...new Set(all.map(({ name }) => name))]]));
+  };
   const names = [...new Set(data?.gateways.flatMap(({ routes }) => routes.map(({ name }) => name)))];
   const unanswered = data?.unanswered ?? [];
   const isFound = data && data.gateways.length > 0;
-  return { hasGateway: isFound || unanswered.length === 0 ? isFound : undefined, names, unanswered, of };
+  return { hasGateway: isFound || unanswered.length === 0 ? isFound : undefined, names, unanswered, of, ejectedOf };
 }
 
 /** Unknown without recent requests. */

@@ -1,4 +1,5 @@
 //! Workers that queue for locks, orders that are transactions over a keyspace and two services, and rentals that are sagas.
+//! Each order also publishes a message to a subscriber.
 
 use std::io;
 
@@ -21,6 +22,9 @@ const PERMITS: u32 = 2;
 
 const PAYMENTS: &str = "demo-payments";
 const SHIPPING: &str = "demo-shipping";
+
+const TOPIC: &str = "demo-orders";
+const SUBSCRIPTION: &str = "subscriptions/demo-orders/demo-mailer";
 
 /// Orders reuse so many keys.
 const ORDER_KEYS: u64 = 20;
@@ -48,8 +52,10 @@ pub(super) fn start_orders(demo: &mut Demo) -> io::Result<()> {
         (PAYMENTS, backends::start(demo, Role::Payments)?),
         (SHIPPING, backends::start(demo, Role::Shipping)?),
     ];
+    let mailer = backends::start(demo, Role::Web)?;
     demo.repeat("transactions", 0.5, async move |client, step| match step {
         0 => add_resources(client, &resources).await,
+        1 => subscribe(client, mailer).await,
         _ => place_order(client).await,
     });
     let [(_, payments), (_, shipping)] = resources;
@@ -61,6 +67,14 @@ pub(super) async fn remove(client: &DemoClient) {
     for name in [PAYMENTS, SHIPPING] {
         client.call(Method::DELETE, &format!("resources/{name}"), Value::Null).await.ok();
     }
+    client.call(Method::DELETE, &format!("{SUBSCRIPTION}?discard=true"), Value::Null).await.ok();
+}
+
+/// A demo that was killed has left its subscription behind, with another port.
+async fn subscribe(client: &DemoClient, port: u16) -> Result<()> {
+    let settings = json!({ "url": format!("http://127.0.0.1:{port}/mail") });
+    client.call(Method::POST, SUBSCRIPTION, settings.clone()).await?;
+    client.call(Method::PATCH, SUBSCRIPTION, settings).await
 }
 
 async fn add_resources(client: &DemoClient, resources: &[(&str, u16)]) -> Result<()> {
@@ -94,6 +108,7 @@ async fn place_order(client: &DemoClient) -> Result<()> {
         { "resource": PAYMENTS, "payload": { "order": number } },
         { "resource": SHIPPING, "payload": { "item": item } },
         { "keyspace": "default", "put": format!("demo/orders/{:02}", number % ORDER_KEYS), "value": order },
+        { "publish": TOPIC, "message": { "order": number } },
     ]);
     client
         .call(

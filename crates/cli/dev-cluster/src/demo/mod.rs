@@ -64,7 +64,7 @@ impl Demo {
         demo
     }
 
-    /// Ends the traffic, and removes the routes, instances and resources, which would point at nothing. The keys stay.
+    /// Ends the traffic, and removes the routes, instances, resources and the subscription, which would point at nothing. The keys stay.
     pub async fn stop(mut self) {
         self.activities.shutdown().await;
         if self.has_keyspaces {

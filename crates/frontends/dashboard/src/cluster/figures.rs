@@ -37,6 +37,30 @@ pub struct Figures {
     pub replicas: Vec<Replica>,
     /// Of the eventual keyspaces.
     pub rings: Vec<RingReplica>,
+    /// Of the Redis keyspaces that have a port here.
+    pub redis: Vec<RedisPort>,
+}
+
+/// One Redis keyspace, as this member's port knows it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RedisPort {
+    /// Its keyspace.
+    pub keyspace: String,
+    /// Open connections.
+    pub clients: u64,
+    /// Lookups of this member's clients that found their key.
+    pub hits: u64,
+    /// Those that did not.
+    pub misses: u64,
+    /// Each shard on this member, with the keys that it has evicted.
+    pub evicted: Vec<(usize, u64)>,
+    /// For all shards together; 0 is none.
+    pub maxmemory_bytes: u64,
+    /// Of the whole keyspace; 0 is none.
+    pub quota_bytes: u64,
+    /// Names and counts. They are a client's text, so only a user who may monitor gets them.
+    pub unknown_commands: Vec<(String, u64)>,
 }
 
 /// This member's part of one eventual keyspace.

@@ -10,6 +10,7 @@ use super::figures::Histogram;
 
 /// Routes in one answer, which shares a connection with heartbeats.
 const ROUTES_MAX: usize = 200;
+const EJECTED_MAX: usize = 20;
 
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -38,6 +39,18 @@ pub struct RouteFigures {
     pub breaker: Breaker,
     /// How many are `available`, `ejected` and `unhealthy`.
     pub backends: BTreeMap<String, f64>,
+    /// The first 20 backends that were ejected for their errors, and are not back in service.
+    pub ejected: Vec<EjectedBackend>,
+}
+
+/// A backend that the gateway avoids, whatever its checks say.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct EjectedBackend {
+    /// Empty for a fixed backend.
+    pub service: String,
+    /// Its host and port.
+    pub address: String,
 }
 
 /// The state of a circuit breaker.
@@ -58,6 +71,7 @@ impl GatewayFigures {
             b.breaker.cmp(&a.breaker).then(b.latency.count().total_cmp(&a.latency.count()))
         });
         routes.truncate(ROUTES_MAX);
+        routes.iter_mut().for_each(|route| route.ejected.truncate(EJECTED_MAX));
         GatewayFigures { read_at: timing::unix_now().as_secs_f64(), routes }
     }
 }

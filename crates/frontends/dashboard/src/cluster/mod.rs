@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_dispatch::ProtocolNumber;
-use etcd_machine::{Scope, Verb};
+use etcd_machine::{MONITORING_ROLE, Need, Scope, Verb};
 use keyspaces::{DEFAULT, ETCD, Keyspaces, LocatedKeyspace};
 use rpc::{Cause, Codec, Method};
 use schemars::JsonSchema;
@@ -17,9 +17,9 @@ use serde::Serialize;
 use service_kit::{ApiError, Host, Identity};
 use types::ColdSort;
 
-pub use figures::{Figures, Histogram, Replica, RingReplica};
+pub use figures::{Figures, Histogram, RedisPort, Replica, RingReplica};
 use gateway::GatewayFigures;
-pub use gateway::{Breaker, RouteFigures};
+pub use gateway::{Breaker, EjectedBackend, RouteFigures};
 use history::{History, Point, SAMPLE_SECONDS};
 pub(crate) use history::{Range, Series};
 
@@ -158,7 +158,12 @@ impl Cluster {
     /// Any user may see it, as with etcd's `Status` and `MemberList`. Its conditions name only what `reader` may read.
     pub(crate) async fn overview(self: &Arc<Self>, reader: &Identity) -> Overview {
         let mut answers = self.ask_all(&FIGURES).await;
+        // As with conditions, names are left out while the rights cannot be read.
+        let may_monitor = matches!(reader.allows(&[Need::BuiltIn(MONITORING_ROLE)]), Ok(true));
         for figures in answers.iter_mut().filter_map(|(_, answer)| answer.as_mut().ok()) {
+            if !may_monitor {
+                figures.redis.iter_mut().for_each(|port| port.unknown_commands.clear());
+            }
             figures.conditions.iter_mut().for_each(|condition| reader.redact(condition));
         }
         let (catalog, mut members) = (self.keyspaces.catalog(), Vec::new());

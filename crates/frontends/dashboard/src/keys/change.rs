@@ -8,9 +8,11 @@ use service_kit::ApiError;
 
 /// As `if_tag`, it matches any value.
 const ANY: &str = "*";
+/// As `if_tag`, it matches only a key that does not exist.
+const NONE: &str = "none";
 
 pub(crate) struct Change {
-    /// The `tag` of the value that was read, or `*`.
+    /// The `tag` of the value that was read, `*`, or `none`.
     pub(crate) if_tag: String,
     /// `None` deletes the key.
     pub(crate) value: Option<Bytes>,
@@ -31,6 +33,10 @@ pub(crate) struct Changeable {
 impl Change {
     pub(super) fn is_unconditional(&self) -> bool {
         self.if_tag == ANY
+    }
+
+    pub(super) fn is_creation(&self) -> bool {
+        self.if_tag == NONE && self.value.is_some()
     }
 
     /// Refuses the change unless it was meant for the value that has `tag`.

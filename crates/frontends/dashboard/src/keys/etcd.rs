@@ -64,10 +64,12 @@ pub(super) async fn change(
         _ if change.is_unconditional() => {
             ops::compare(key.clone(), CompareResult::Greater, CompareTarget::Mod(0))
         }
+        _ if change.is_creation() => ops::absent(key.clone()),
         Ok(revision @ 1..) => ops::unchanged(key.clone(), revision),
         _ => return Err(ApiError::invalid("if_tag must be the tag of a value, or *")),
     };
     let operation = match change.value.clone() {
+        Some(value) if change.is_creation() => ops::put(key, value),
         Some(value) => RequestOp::Put(PutRequest { key, value, ignore_lease: true, ..PutRequest::default() }),
         None => ops::delete(key),
     };

@@ -6,8 +6,10 @@ mod redis;
 mod text;
 
 use bytes::Bytes;
+use etcd_machine::{Need, Scope, Verb};
 use http::{Request, StatusCode};
-use keyspaces::{Catalog, DEFAULT, Keyspaces, ShardLocation};
+use keyspaces::{Catalog, DEFAULT, Keyspaces, SYSTEM, ShardLocation};
+use redis_machine::Glob;
 use redis_store::Shard;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -28,6 +30,8 @@ pub(crate) struct Query {
     /// Of a Redis keyspace.
     db: u8,
     prefix: Bytes,
+    /// Of a Redis keyspace: the prefix as a pattern, if it was given as one.
+    pattern: Option<Glob>,
     /// The `next` of the previous page.
     cursor: Option<String>,
     key: Bytes,
@@ -53,6 +57,14 @@ struct Entry {
     memory_bytes: Option<u64>,
 }
 
+/// The answer of `GET rights`.
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
+pub(crate) struct KeyRights {
+    /// Whether the caller's roles allow writing the key. A ZooKeeper node's ACL may still refuse that.
+    may_write: bool,
+}
+
 /// A value, by the model of its keyspace.
 #[derive(Serialize, JsonSchema)]
 #[serde(tag = "model", rename_all = "lowercase")]
@@ -68,10 +80,14 @@ impl Query {
         let db = json::query(request, "db").map_or(Some(0), |db| db.parse().ok());
         let databases = redis_machine::limits::DATABASES;
         let db = db.filter(|db| usize::from(*db) < databases);
+        let is_pattern = json::query(request, "pattern").is_some();
+        let prefix = bytes(if is_pattern { "pattern" } else { "prefix" });
+        let pattern = is_pattern.then(|| Glob::new(&prefix)).transpose();
         Ok(Query {
             keyspace: json::query(request, "keyspace").unwrap_or_else(|| DEFAULT.to_owned()),
             db: db.ok_or_else(|| ApiError::invalid(format_args!("db must be a number below {databases}")))?,
-            prefix: bytes("prefix"),
+            prefix,
+            pattern: pattern.map_err(|error| ApiError::invalid(error.0))?,
             cursor: json::query(request, "cursor"),
             key: bytes("key"),
         })
@@ -88,6 +104,11 @@ impl Query {
     pub(crate) fn shard_of_key(self, catalog: &Catalog) -> (String, usize) {
         let shard = self.shard_of(&self.key, catalog);
         (self.keyspace, shard)
+    }
+
+    /// A key may have `?` or `[` in its name, so a pattern also finds the keys that start with its text.
+    fn finds(&self, key: &[u8]) -> bool {
+        key.starts_with(&self.prefix) || self.pattern.as_ref().is_some_and(|pattern| pattern.matches(key))
     }
 
     /// A listing begins in the shard that would hold a key named like the prefix.
@@ -120,6 +141,7 @@ pub(crate) async fn list(
             let first_shard = query.first_shard(&keyspaces.catalog());
             redis::list(&shards, first_shard, identity, &query).await
         }
+        None if query.pattern.is_some() => Err(ApiError::invalid("only a Redis keyspace takes a pattern")),
         None => etcd::list(host, keyspaces, identity, query).await,
     }
 }
@@ -135,6 +157,12 @@ pub(crate) async fn value(
         None => etcd::value(host, identity, &query)?.map(Value::Etcd),
     };
     value.ok_or_else(|| ApiError::not_found("there is no such key"))
+}
+
+/// For the models whose own APIs the page uses. Of `system`, it shows only Consul's keys.
+pub(crate) fn rights(identity: &Identity, Query { keyspace, key, .. }: Query) -> Result<KeyRights, ApiError> {
+    let scope = if keyspace == SYSTEM { Scope::ConsulKv } else { Scope::Keyspace(keyspace) };
+    Ok(KeyRights { may_write: identity.allows(&[Need::In(&scope, Verb::Write, &key, b"")])? })
 }
 
 /// The audit log gets the key and the outcome, and never the value.

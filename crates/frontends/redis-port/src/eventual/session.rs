@@ -76,6 +76,9 @@ impl Session {
         let start = out.bytes.len();
         let started = Instant::now();
         let spec = table().identify(args).ok();
+        if spec.is_none() {
+            self.context.commands.unknown.note(&self.context.keyspace, args[0]);
+        }
         let mut span = Span::server(redis_store::MODEL, operation_name(spec));
         let result = span.scope(pin!(self.admit_and_run(args, out))).await;
         let ending = match &result {
@@ -88,7 +91,7 @@ impl Session {
         };
         let duration = started.elapsed();
         let call = Call { duration, bytes_out: out.bytes.len() - start, ..Call::new(spec, bytes, ending) };
-        let trace = self.context.commands.end_span(&mut span, self.sender(), &call, 1);
+        let trace = self.context.commands.end_span(&mut span, self.sender(), &call, 1, || None);
         self.context.commands.record(self.sender(), &call, trace);
         duration
     }

@@ -98,7 +98,7 @@ pub(super) async fn list(
         // The next page goes to a member that hosts the next shard.
         let Some(Some(current)) = shards.get(shard).filter(|_| entries.len() < PAGE_LEN) else { break };
         let step = |state: &StateGuard<'_>| {
-            Database { state, db: query.db }.scan(position, &query.prefix, rights.as_ref(), &mut entries)
+            Database { state, db: query.db }.scan(position, query, rights.as_ref(), &mut entries)
         };
         position = current.inspect(step).await;
         if position == 0 {
@@ -166,10 +166,10 @@ impl Database<'_> {
     }
 
     /// Takes one step of a scan. Returns the next position, which is 0 at the end.
-    fn scan(&self, position: u64, prefix: &[u8], rights: Option<&Rights>, entries: &mut Vec<Entry>) -> u64 {
+    fn scan(&self, position: u64, query: &Query, rights: Option<&Rights>, entries: &mut Vec<Entry>) -> u64 {
         let reply = self.run(&[b"SCAN", position.to_string().as_bytes(), b"COUNT", STEP_LEN]);
         for key in reply.item(1).items().iter().map(Reply::bytes) {
-            if key.starts_with(prefix) && key != prefix && may_read(rights, key) {
+            if query.finds(key) && key != &query.prefix[..] && may_read(rights, key) {
                 entries.extend(self.entry(key));
             }
         }

@@ -22,6 +22,7 @@ const DUMPED_BYTES_MAX: u64 = 256 << 10;
 
 /// `ARGV` is the kind of witness, the witness, and the new value unless the key is to be deleted.
 const CHANGE_IF_SAME: &str = "\
+if ARGV[1] == 'none' then return redis.call('SET', KEYS[1], ARGV[3], 'NX') and 1 or 0 end
 local kind = redis.call('TYPE', KEYS[1]).ok
 if kind == 'none' or (ARGV[3] and kind ~= 'string') then return 0 end
 if ARGV[1] == 'dump' and redis.call('DUMP', KEYS[1]) ~= ARGV[2] then return 0 end
@@ -116,9 +117,14 @@ pub(in crate::keys) async fn change(
         let shard = shard.ok_or_else(|| ApiError::unavailable("the key's shard is moving: try again"))?;
         shard.barrier().await?;
         let witness = shard.inspect(|state| Witness::of(&Database { state, db: query.db }, query)).await;
-        let Some(witness) = witness else { continue };
-        change.check(&witness.tag())?;
         let link = Link::new(host, keyspaces, keyspace, position, None);
+        let Some(witness) = witness else {
+            if change.is_creation() {
+                return run_script(&link, script_call(&layout, position, query, change, "none", b"")).await;
+            }
+            continue;
+        };
+        change.check(&witness.tag())?;
         return match witness {
             Witness::Item(item) => change_item(&link, query, change, &item).await,
             Witness::Dump(dump) => {
@@ -138,6 +144,11 @@ pub(in crate::keys) async fn change(
 
 /// The caller must be allowed the plain command, and to read the key: a refused change reveals that the value differs.
 fn admit(identity: &Identity, query: &Query, change: &Change) -> Result<(), ApiError> {
+    if change.is_creation() && query.keyspace == MEMCACHED {
+        return Err(ApiError::invalid(
+            "a memcached item cannot be created here: only its client knows its flags",
+        ));
+    }
     let rights = identity.rights_in(&query.keyspace)?;
     super::require_reading(rights.as_ref(), &query.key)?;
     let command: Vec<&[u8]> = match &change.value {
