@@ -28,17 +28,48 @@ pub fn text(top: &Path, template: &Template, roster: &Roster) -> Result<String, 
         file(Purpose::Clients.certificate_file()),
         file(ROOT_PASSWORD),
     );
-    let first = &roster.members()[0];
-    if let Some(port) = template.values(first, "listen")?.iter().find_map(|listener| redis_port(listener)) {
-        let address = &first.address;
-        text += &format!(
-            "redis() {{ REDISCLI_AUTH=$ALTHING_PASSWORD redis-cli -h {address} -p {port} --tls --cacert \"$ETCDCTL_CACERT\" --user root \"$@\"; }}\n"
-        );
+    let mut redis_ports = Vec::new();
+    for member in roster.members() {
+        let port = template.values(member, "listen")?.iter().find_map(|listener| redis_port(listener));
+        redis_ports.extend(port.map(|port| format!("{}/{port}", member.address)));
     }
-    Ok(text + include_str!("etcdctl.sh").trim_start_matches("# shellcheck shell=sh\n"))
+    if !redis_ports.is_empty() {
+        text += &redis_function(&redis_ports);
+    }
+    Ok(text + script(include_str!("etcdctl.sh")))
+}
+
+/// Each member is given as `HOST/PORT`, since a host may have colons.
+fn redis_function(members: &[String]) -> String {
+    script(include_str!("redis.sh")).replace("MEMBERS", &members.join(" "))
+}
+
+fn script(file: &str) -> &str {
+    file.trim_start_matches("# shellcheck shell=sh\n")
 }
 
 fn redis_port(listener: &str) -> Option<u16> {
     let address = listener.strip_prefix("redis=tls://")?.split('?').next()?;
     address.rsplit_once(':')?.1.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::PermissionsExt;
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn the_function_redis_passes_over_a_member_that_is_down() {
+        let directory = tempfile::tempdir().unwrap();
+        let stub = directory.path().join("redis-cli");
+        fs::write(&stub, "#!/bin/sh\n[ \"$2\" != n1 ] && echo PONG \"$2\" \"$4\"\n").unwrap();
+        fs::set_permissions(&stub, fs::Permissions::from_mode(0o755)).unwrap();
+        let function = redis_function(&["n1/6379", "fd00::2/6380", "n3/6379"].map(str::to_owned));
+        let script = format!("PATH=$PWD:$PATH\n{function}redis dbsize");
+        let output = Command::new("sh").args(["-c", &script]).current_dir(&directory).output().unwrap();
+        assert_eq!(String::from_utf8_lossy(&output.stdout), "PONG fd00::2 6380\n", "{output:?}");
+    }
 }
