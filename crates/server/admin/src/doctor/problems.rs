@@ -60,7 +60,9 @@ pub fn problems(findings: &[Finding]) -> Vec<Problem<'_>> {
         problem.effects.cold_sort_by_key(|finding| Reverse(finding.severity));
     }
     problems.cold_sort_by_key(|problem| {
-        (Reverse(problem.severity()), !problem.has_key(MEMBERS_DOWN), !problem.is_wrong())
+        // An old disk is reported for an hour after its repair, and must not hide what is wrong now.
+        let is_old_disk = problem.causes[0].condition.as_deref() == Some("old_disk");
+        (Reverse(problem.severity()), !problem.has_key(MEMBERS_DOWN), !problem.is_wrong(), is_old_disk)
     });
     problems
 }
