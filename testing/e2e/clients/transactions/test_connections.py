@@ -10,7 +10,18 @@ from urllib.request import Request, urlopen
 import althing
 import pytest
 from sqlalchemy import create_engine
-from support import ENDPOINT, MARIA, PG, SECOND_BRANCH, Database, api, cli, commit, reason, until
+from support import (
+    ENDPOINT,
+    MARIA,
+    PG,
+    SECOND_BRANCH,
+    Database,
+    api,
+    cli,
+    commit,
+    reason,
+    until,
+)
 
 Add = Callable[..., str]
 ENDINGS = pytest.mark.parametrize(

@@ -7,8 +7,8 @@ use std::task::{Poll, ready};
 use std::time::Duration;
 
 use budget::memory::refuse_buffer;
-use redis_machine::limits::COMMAND_BYTES_MAX;
 use redis_machine::Output;
+use redis_machine::limits::COMMAND_BYTES_MAX;
 use serving::lifecycle::{Delay, Received};
 use serving::{ConnectionDriver, Shutdown, Stream};
 
