@@ -20,3 +20,4 @@ mod restart;
 mod tls;
 mod walk;
 mod watch;
+mod withdrawal;

@@ -2,16 +2,22 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use http::{Method, Request, Response};
+use budget::withdrawal::sends_clients_away;
+use http::{Method, Request, Response, Version};
+use tokio::sync::Notify;
 
 use super::{ClientPort, KEYSPACE_HEADER, ListenerKind, has_grpc_content, named_keyspace, operators_only};
 use crate::http::{
     Body, Cors, Rejection, RequestBody, Responder, ResponseBody, SiteGuard, from_network, full_body,
-    hold_handshake,
+    hold_handshake, serve_until,
 };
 use crate::routes::{Pending, answer_recorded};
 use crate::{Handler, Peer, Shutdown, Stream};
+
+/// The other members serve a held client meanwhile, so a shorter interval would gain nothing.
+const RETURN_POLL: Duration = Duration::from_secs(1);
 
 /// The extension of a request that came through a tunnel. No header stands for it, so a client cannot set it.
 #[derive(Clone, Copy, Debug)]
@@ -137,19 +143,37 @@ impl Handler for Connection {
         Box::pin(async move {
             let (api, settings, shutdown) =
                 (self.port.0.api.clone(), self.port.0.settings.http, self.shutdown.clone());
-            if let Some(ready) = api.catching_up() {
+            // A forwarded client is another member's, and has no other address to try.
+            let must_leave = {
+                let is_own_client = !self.is_forwarded;
+                move || is_own_client && sends_clients_away()
+            };
+            if let Some(ready) = api.catching_up().or_else(|| must_leave().then(wait_for_return)) {
                 let Some(held) = hold_handshake(stream, ready, &shutdown).await else { return };
                 stream = Box::new(held);
             }
-            let api = api.connect(self.clone());
-            crate::http::serve(
-                stream,
-                peer,
-                settings,
-                shutdown,
-                Box::new(move |request| self.respond(&api, request)),
-            )
-            .await;
+            // etcd's client goes on using a connection whose requests are refused. So one from before a withdrawal gets a GOAWAY, and its
+            // next handshake is held. A client that has not waited for the handshake would only connect again for each request.
+            let is_from_before = !must_leave();
+            let go_away = Arc::new(Notify::new());
+            let (api, trigger) = (api.connect(self.clone()), go_away.clone());
+            let respond: Responder = Box::new(move |request| {
+                if is_from_before && must_leave() && request.version() == Version::HTTP_2 {
+                    trigger.notify_one();
+                }
+                self.respond(&api, request)
+            });
+            serve_until(stream, peer, settings, shutdown, respond, Box::pin(go_away.notified())).await;
         })
     }
+}
+
+/// Waits until this member takes clients again.
+fn wait_for_return<'a>() -> Pending<'a, bool> {
+    Box::pin(async {
+        while sends_clients_away() {
+            tokio::time::sleep(RETURN_POLL).await;
+        }
+        true
+    })
 }

@@ -1,4 +1,4 @@
-//! Keeps gRPC clients away from a member that is catching up, by leaving their HTTP/2 handshake unanswered.
+//! Keeps gRPC clients away from a member that is catching up or has withdrawn, by leaving their HTTP/2 handshake unanswered.
 //!
 //! gRPC libraries balance over the connections on which the server has sent its SETTINGS, and etcd's client does not retry a
 //! write that was refused. Withholding SETTINGS sends all its requests to the other members. A client that sends a request

@@ -26,6 +26,7 @@ pub use cross_site::SiteGuard;
 pub use error::ApiError;
 pub(crate) use error::ErrorBody;
 pub(crate) use handshake::hold_handshake;
+pub(crate) use server::serve_until;
 pub use server::{Keepalive, Responder, Settings, refusal, responder, serve};
 
 /// The values of a query parameter, not percent-decoded. A parameter without `=` has the empty value.

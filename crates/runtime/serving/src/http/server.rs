@@ -86,15 +86,17 @@ pub fn serve(
     shutdown: Shutdown,
     respond: Responder,
 ) -> Pending<'static, ()> {
-    Box::pin(serve_connection(stream, peer, settings, shutdown, respond))
+    Box::pin(serve_until(stream, peer, settings, shutdown, respond, Box::pin(std::future::pending())))
 }
 
-async fn serve_connection(
+/// As [`serve`]. Once `go_away` resolves, the client is told to send its further requests over a new connection.
+pub(crate) async fn serve_until(
     stream: Box<dyn Stream>,
     mut peer: Peer,
     settings: Settings,
     shutdown: Shutdown,
     respond: Responder,
+    go_away: Pending<'_, ()>,
 ) {
     let backlog = Backlog::default();
     // Handlers never see a marked write, so the peer of each request needs no copy of the mark.
@@ -137,9 +139,14 @@ async fn serve_connection(
     });
     let connection = builder.serve_connection_with_upgrades(io, service);
     tokio::pin!(connection);
-    let result = tokio::select! {
-        result = connection.as_mut() => result,
-        () = shutdown.requested() => {
+    let ended = tokio::select! {
+        result = connection.as_mut() => Some(result),
+        () = shutdown.requested() => None,
+        () = go_away => None,
+    };
+    let result = match ended {
+        Some(result) => result,
+        None => {
             connection.as_mut().graceful_shutdown();
             connection.await
         }
