@@ -18,6 +18,15 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const SERVER_ERRORS: [&str; 3] = ["OOM", "CLUSTERDOWN", "BUSY"];
 const LOGIN_ERRORS: [&str; 2] = ["NOAUTH", "WRONGPASS"];
 
+/// Why a replica refuses writes.
+#[derive(Debug)]
+pub(crate) enum LackOfRoom {
+    /// `maxmemory` or the quota, as this error says.
+    Limit(redis_machine::Error),
+    /// A member's memory. The machine takes that limit for the quota, so its error would mislead.
+    Memory,
+}
+
 /// Disconnects the subscribers and blocked clients of a replica that hears of no more writes, so that they go to another member.
 pub(crate) async fn release_waiting_clients(hub: Arc<Hub>) {
     let mut were_out = Vec::new();
@@ -48,7 +57,10 @@ pub(crate) async fn watch_room(hub: Arc<Hub>) {
         };
         let mut refusal = None;
         for shard in hub.shards().links.iter().filter(|_| may_refuse).filter_map(|it| it.link.local()) {
-            refusal = refusal.or(shard.inspect(|state| state.check_room().err()).await);
+            let Some(error) = shard.inspect(|state| state.check_room().err()).await else { continue };
+            let is_above_share =
+                shard.allowance_bytes().is_some_and(|bytes| shard.reader().used_memory() > bytes);
+            refusal.get_or_insert(if is_above_share { LackOfRoom::Memory } else { LackOfRoom::Limit(error) });
         }
         *lock(&hub.statistics.lack_of_room) = refusal;
     }
@@ -121,9 +133,18 @@ impl Hub {
             all_errors: commands.failures(),
             seconds: commands.time().as_secs_f64(),
         });
-        if let Some(error) = &*lock(&self.statistics.lack_of_room) {
-            let cause = format!("the Redis keyspace {} is full, and refuses writes: {}", self.name, error.0);
-            let advice = "delete keys, raise maxmemory or the quota, or set a maxmemory-policy that evicts";
+        if let Some(lack) = &*lock(&self.statistics.lack_of_room) {
+            let (reason, advice) = match lack {
+                LackOfRoom::Limit(error) => (
+                    &*error.0,
+                    "delete keys, raise maxmemory or the quota, or set a maxmemory-policy that evicts",
+                ),
+                LackOfRoom::Memory => (
+                    "it has used up its share of a member's memory",
+                    "delete keys, give its smallest member more memory, or set a maxmemory-policy that evicts",
+                ),
+            };
+            let cause = format!("the Redis keyspace {} is full, and refuses writes: {reason}", self.name);
             report.add(Condition::critical("keyspace_full", cause, advice).in_keyspace(&self.name));
         }
     }

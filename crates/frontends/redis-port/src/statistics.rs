@@ -38,7 +38,7 @@ pub(crate) struct Statistics {
     pub(crate) misses: ThreadCounter,
     pub(crate) commands_per_second: Count,
     /// The error that writes get, while a local replica is full.
-    pub(crate) lack_of_room: Mutex<Option<redis_machine::Error>>,
+    pub(crate) lack_of_room: Mutex<Option<crate::health::LackOfRoom>>,
     /// What holds commands up.
     pub(crate) waits: Mutex<Vec<serving::health::Wait>>,
     pub(crate) slow_log: Mutex<SlowLog>,

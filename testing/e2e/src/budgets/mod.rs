@@ -81,6 +81,7 @@ fn memory(althing: &Althing) -> anyhow::Result<()> {
     }
     answers(&cluster, 0, "set a 1", &format!("share of the memory of member {}", cluster.name(2)))?;
     doctor_says(&cluster, "keyspace redis has used up its share of the memory")?;
+    doctor_says(&cluster, "refuses writes: it has used up its share of a member's memory")?;
     eventually(|| cluster.redis("other", 2)?.expect("set a 1", "OK"))?;
     cluster.althing(2).run("put a 1")?;
     writer.expect("config set maxmemory-policy allkeys-lru", "OK")?;
