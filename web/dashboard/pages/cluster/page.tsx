@@ -78,5 +78,6 @@ function Summary({ overview, history, findings, problems }: { overview: Overview
 
 function problemTopics(problems: Problem[], all: Finding[] = []): string {
   const topics = new Set(problems.map((problem) => problem.about));
-  return topics.size > 0 ? [...topics].join(", ") : plural(all.length, "check");
+  const made = all.filter(({ about, verdict }) => about !== "summary" && verdict !== "unknown");
+  return topics.size > 0 ? [...topics].join(", ") : plural(made.length, "check");
 }

@@ -57,5 +57,6 @@ function hitRateNote(lately?: number, overall?: number): string {
   if (overall === undefined) {
     return "no lookups yet";
   }
-  return lately === undefined ? "since the start" : `${percent(overall)} since the start`;
+  // Not "since the start", because `CONFIG RESETSTAT` resets the counts.
+  return lately === undefined ? "of all counted lookups" : `${percent(overall)} of all counted lookups`;
 }

@@ -113,13 +113,19 @@ function Errors({ traffic }: { traffic: Traffic }) {
   return <span class={share !== undefined && share >= ERRORS_MARKED ? "marked bad" : undefined}>{percent(share)}</span>;
 }
 
+/** A gateway counts a backend that waits for a trial as available. Here it stays ejected until it has passed, as on its service's page. */
+function countBackends({ backends: { available = 0, ejected = 0, unhealthy = 0 }, ejected: listed }: Traffic["gateways"][number]) {
+  const onTrial = Math.min(available, Math.max(0, listed.length - ejected));
+  return { available: available - onTrial, ejected: ejected + onTrial, unhealthy };
+}
+
 /** As the gateway sees them that has the fewest. */
 function Backends({ traffic }: { traffic: Traffic }) {
-  const worst = traffic.gateways.map(({ backends }) => backends).toSorted((a, b) => (a.available ?? 0) - (b.available ?? 0))[0];
+  const worst = traffic.gateways.map(countBackends).toSorted((a, b) => a.available - b.available)[0];
   if (!worst) {
     return <>{NONE}</>;
   }
-  const { available = 0, ejected = 0, unhealthy = 0 } = worst;
+  const { available, ejected, unhealthy } = worst;
   return (
     <span class={available === 0 ? "marked bad" : undefined}>
       {available} of {available + ejected + unhealthy}
