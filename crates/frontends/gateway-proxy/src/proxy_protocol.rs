@@ -92,7 +92,7 @@ pub(crate) fn without_client(version: ProxyVersion) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    #[tokio::test]
+    #[sim_test::test]
     async fn the_header_of_a_probe_is_valid_and_names_no_client() {
         for version in [ProxyVersion::V1, ProxyVersion::V2] {
             assert_eq!(read(&mut &without_client(version)[..]).await.unwrap(), None);
