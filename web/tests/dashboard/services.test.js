@@ -58,7 +58,7 @@ test("a backend that passes its check and fails its requests is shown as ejected
 test("an ejected backend that waits for a visitor's trial is not counted as available", async (t) => {
   const backends = [await serviceFor(t, () => 200), await serviceFor(t, () => 500)].map((url) => new URL(url).host);
   await cluster.althing("route", "add", "quiet", "--path", "/quiet", "--backends", backends.join(","), "--eject-after", "1", "--eject-for", "1ms");
-  await eventually(async () => assert.equal((await gateway("/quiet")).status, 500));
+  await eventually(async () => (await gateway("/quiet")).status === 500);
   await open("services");
   await see(page.getByRole("row", { name: "quiet" }), "1 of 2, 1 ejected");
 });
