@@ -24,8 +24,11 @@ const SERVICES: [&str; 6] = ["gateway", "zookeeper", "redis", "memcached", "dns"
 /// One returns no data.
 pub fn check(althing: &Althing, binaries: &Path, panels: &[Value]) -> anyhow::Result<usize> {
     let ports = free_ports(1 + SERVICES.len())?;
-    let listen =
-        SERVICES.iter().zip(&ports[1..]).map(|(name, (port, _))| format!("--listen={name}=127.0.0.1:{port}"));
+    let listen = SERVICES.iter().zip(&ports[1..]).map(|(name, (port, _))| {
+        // The port would inherit the cluster's TLS, which `write_to_zookeeper` does not speak.
+        let scheme = if *name == "zookeeper" { "tcp://" } else { "" };
+        format!("--listen={name}={scheme}127.0.0.1:{port}")
+    });
     let flags: Vec<_> = listen.chain(["--allow-outbound=127.0.0.1".to_owned()]).collect();
     let (gateway_port, dead_port) = ports[1];
     let authority = Arc::new(Authority::new());
