@@ -16,18 +16,21 @@ SLOW_SYNCS, SLOW_SYNCS_ONE_DEAD, PAUSE, SLOW_COMMAND, SLOW_SCRIPT, TIMEOUTS = TR
 OUTAGES = (KILL, FREEZE, PARTITION, SLOW_SYNCS_ONE_DEAD)
 FAULTS = 3
 RESTART_ROUNDS = 5
+RESTARTS = FAULTS * RESTART_ROUNDS
 WORKERS = 4
 COUNTERS = 3
 TRACES_PER_SECOND = 5
 # By default it avoids a failed server for a minute.
 SLOW_TO_RESUME = "pymemcache"
+# These ask a Sentinel for the master, and a stopping master names its successor before it closes a connection.
+UNDISTURBED_BY_RESTARTS = ("redis-py", "ioredis", "ioredis, with settings", "node-redis", "RQ", "redis-py, a renewed lock")
 
 
 def allowance(job: str, column: str, cell: Cell) -> tuple[int, int]:
     """How much may be lost, and how much doubled. A fault can take the reply to one request of each connection."""
     if (job, column) == ("no reply", ROLLING_RESTART):
         # The kernel resets a connection that arrives as its listener closes, and this client does not wait to learn that.
-        return FAULTS * RESTART_ROUNDS, 0
+        return RESTARTS, 0
     if job == "traces":
         # Only a crash loses failed traces: those that wait for the next save, and for its syncs.
         return FAULTS * 2 * TRACES_PER_SECOND if column in (KILL, SLOW_SYNCS_ONE_DEAD) else 0, 0
@@ -52,6 +55,7 @@ def broken(client: str, job: str, column: str, cell: Cell) -> list[str]:
     complaints = [
         (cell["lost"] > lost, f"{cell['lost']} lost"),
         (cell["doubled"] > doubled, f"{cell['doubled']} doubled"),
+        (cell["errors"] > 0 and column == ROLLING_RESTART and client in UNDISTURBED_BY_RESTARTS, f"{cell['errors']} errors"),
         (not cell["done"], "no work was done"),
         (not cell["has_resumed"] and client != SLOW_TO_RESUME, "it has not resumed"),
     ]

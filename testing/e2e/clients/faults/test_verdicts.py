@@ -8,11 +8,18 @@ from unittest.mock import patch
 import page
 import verdicts
 from books import Cell
-from promises import KILL, PARTITION, PAUSE, SLOW_SYNCS_ONE_DEAD
+from promises import (
+    KILL,
+    PARTITION,
+    PAUSE,
+    ROLLING_RESTART,
+    SLOW_SYNCS_ONE_DEAD,
+    UNDISTURBED_BY_RESTARTS,
+)
 from rows import all_rows, split
 from verdicts import Exemption, Result, judge
 
-QUORUM = Exemption("Q", {"errors": None, "pause_seconds": 10}, "It needs a majority", (PARTITION,), ("Valkey",), ("queue",))
+QUORUM = Exemption("Q", {"errors": 50, "pause_seconds": 10}, "It needs a majority", (PARTITION,), ("Valkey",), ("queue",))
 
 
 def cell(errors: int = 0, lost: int = 0, doubled: int = 0, pause: float = 0.1) -> Cell:
@@ -30,12 +37,20 @@ def failures(column: str, ours: Cell, theirs: Cell, original: str = "Valkey") ->
 
 @patch.object(verdicts, "EXCEPTIONS", (QUORUM,))
 class Verdicts(unittest.TestCase):
-    def test_harm_fails_only_if_the_original_does_none_of_its_kind(self) -> None:
+    def test_any_harm_fails_if_the_original_does_none_of_its_kind(self) -> None:
         self.assertEqual(failures(KILL, cell(errors=2), cell()), ["Kill: 2 errors, and 0 on Valkey"])
         self.assertEqual(failures(KILL, cell(lost=1), cell(errors=9)), ["Kill: 1 lost, and 0 on Valkey"])
         self.assertEqual(failures(KILL, cell(doubled=1), cell(lost=9)), ["Kill: 1 doubled, and 0 on Valkey"])
-        self.assertEqual(failures(KILL, cell(errors=9, lost=2), cell(errors=1, lost=1)), [])
         self.assertEqual(failures(KILL, cell(), cell(errors=1, lost=1, doubled=1, pause=30)), [])
+
+    def test_a_count_may_be_twice_the_originals_plus_two(self) -> None:
+        self.assertEqual(failures(KILL, cell(errors=52, lost=4), cell(errors=25, lost=1)), [])
+        self.assertEqual(failures(KILL, cell(errors=53), cell(errors=25)), ["Kill: 53 errors, and 25 on Valkey"])
+        self.assertEqual(failures(KILL, cell(lost=5), cell(lost=1)), ["Kill: 5 lost, and 1 on Valkey"])
+
+    def test_a_sentinel_client_sees_no_error_in_a_rolling_restart(self) -> None:
+        self.assertEqual(failures(ROLLING_RESTART, cell(errors=1), cell(errors=25)), ["Rolling restart: 1 errors"])
+        self.assertLessEqual(set(UNDISTURBED_BY_RESTARTS), {it.client for it in all_rows(Path("consul"), Path("counters"))})
 
     def test_a_pause_may_be_twice_the_originals_plus_two_seconds(self) -> None:
         self.assertEqual(failures(PAUSE, cell(pause=8), cell(pause=3)), [])
@@ -46,6 +61,7 @@ class Verdicts(unittest.TestCase):
         self.assertEqual(len(failures(KILL, cell(errors=50), cell())), 1)
         self.assertEqual(len(failures(PARTITION, cell(errors=50), cell(), "etcd")), 1)
         self.assertEqual(len(failures(PARTITION, cell(lost=1), cell())), 1)
+        self.assertEqual(len(failures(PARTITION, cell(errors=51), cell())), 1)
         self.assertEqual(len(failures(PARTITION, cell(pause=10.1), cell())), 1)
         lease = row("Althing", PARTITION, cell(errors=50))
         lease["job"] = "lease"

@@ -11,8 +11,10 @@ from promises import (
     FAULTS,
     OUTAGES,
     PARTITION,
+    RESTARTS,
     ROLLING_RESTART,
     SLOW_SYNCS_ONE_DEAD,
+    WORKERS,
 )
 
 OWN_SERVER = "Althing"
@@ -35,8 +37,8 @@ class Exemption:
     """An exception to the comparison. The limits of `promises` still apply."""
 
     letter: str
-    # The most of each harm that it covers, or `None` for any amount.
-    limits: dict[Harm, float | None]
+    # The most of each harm that it covers.
+    limits: dict[Harm, float]
     guarantee: str
     columns: tuple[str, ...]
     # If these are empty, it covers all.
@@ -51,41 +53,39 @@ class Exemption:
             return False
         if column not in self.columns or harm not in self.limits:
             return False
-        limit = self.limits[harm]
-        return limit is None or result["cells"][column][harm] <= limit
+        return result["cells"][column][harm] <= self.limits[harm]
 
     def allows(self) -> str:
-        def text(harm: Harm, limit: float | None) -> str:
-            if harm == "pause_seconds":
-                return f"a pause of {limit} s"
-            return harm if limit is None else f"{limit} {harm}"
-
-        return ", ".join(text(*it) for it in self.limits.items())
+        return ", ".join(f"a pause of {limit} s" if harm == "pause_seconds" else f"{limit} {harm}" for harm, limit in self.limits.items())
 
 
 # These answer from one machine's memory.
 UNREPLICATED = ("Valkey", "memcached")
+HASH_CLIENTS = ("pymemcache", "pymemcache, with settings")
+# Two for each connection of a queue and each fault: the request under way, and the one that repeats it.
+ERRORS_OF_OUTAGES = 2 * (WORKERS + 1) * FAULTS
 EXCEPTIONS = (
     Exemption(
         "A",
-        {"errors": None, "pause_seconds": 20},
+        {"errors": ERRORS_OF_OUTAGES, "pause_seconds": 20},
         "A write is answered only once a majority has synced it. These originals answer from memory",
         (SLOW_SYNCS_ONE_DEAD,),
         UNREPLICATED,
     ),
     Exemption(
         "B",
-        {"errors": None, "pause_seconds": 15},
+        {"errors": ERRORS_OF_OUTAGES, "pause_seconds": 15},
         "A member that is cut off from the majority runs no write. These originals go on answering there",
         (PARTITION,),
         UNREPLICATED,
     ),
     Exemption(
         "C",
-        {"lost": None, "pause_seconds": 45},
-        "As for B, and the client has asked not to be told, so it goes on writing there",
+        # A member gets up to 270 of these writes in 40 s. It takes up to five partitions to hit every leader.
+        {"lost": 5 * 270, "pause_seconds": 45},
+        "As for B, and the client has asked not to be told, so it goes on writing there for as long as the partition lasts",
         (PARTITION,),
-        UNREPLICATED,
+        ("memcached",),
         jobs=("no reply",),
     ),
     Exemption(
@@ -97,7 +97,7 @@ EXCEPTIONS = (
     ),
     Exemption(
         "E",
-        {"errors": None, "pause_seconds": 5},
+        {"errors": 5 * RESTARTS, "pause_seconds": 5},
         "Items survive a restart, so a member stores and loads them while its port is closed. memcached starts empty, and this client tries no other server",
         (ROLLING_RESTART,),
         ("memcached",),
@@ -105,17 +105,33 @@ EXCEPTIONS = (
     ),
     Exemption(
         "F",
-        {"lost": None},
+        {"lost": 2 * WORKERS * FAULTS},
         "As for A. A `BRPOP` then outlasts this client's timeout of 5 s, and a pop that is in the log cannot be taken back",
         (SLOW_SYNCS_ONE_DEAD,),
         clients=("redis-py",),
     ),
     Exemption(
         "G",
-        {"doubled": None, "pause_seconds": 40},
+        # Each of six counters gives up on at most 15 writes in a fault's 30 s.
+        {"doubled": 6 * 15 * FAULTS, "errors": 2400, "pause_seconds": 40},
         "As for A. Nearly every write then outlasts this client's timeout of 2 s, runs all the same, and is repeated",
         (SLOW_SYNCS_ONE_DEAD,),
         clients=("pymemcache, with settings",),
+    ),
+    Exemption(
+        "H",
+        {"errors": 900},
+        "As for B. After a socket error this client fails every call for that server for 2 s, before it turns to the next",
+        (PARTITION,),
+        clients=HASH_CLIENTS,
+    ),
+    Exemption(
+        "I",
+        {"pause_seconds": 60},
+        "As for B. This client stays with a server that answers with errors, and avoids one for 60 s that has reset its connections. "
+        "So three partitions in a row leave it without a server, whatever a member does",
+        (PARTITION,),
+        clients=("pymemcache",),
     ),
 )
 
@@ -128,9 +144,14 @@ class Finding:
 
 
 def worse(cell: Cell, original: Cell) -> dict[Harm, str]:
-    """The harms that only Althing's client has seen, and a pause that is much longer than the original's."""
-    harms: dict[Harm, str] = {it: f"{cell[it]} {it}" for it in COUNTS if cell[it] and not original[it]}
-    if cell["pause_seconds"] > 2 * original["pause_seconds"] + 2:
+    """The harms that only Althing's client has seen, or of which it has seen much more than the original's."""
+
+    def is_much_more(harm: Harm) -> bool:
+        # The two that are added keep chance from deciding between small figures.
+        return cell[harm] > 2 * original[harm] + 2
+
+    harms: dict[Harm, str] = {it: f"{cell[it]} {it}" for it in COUNTS if is_much_more(it) or (cell[it] and not original[it])}
+    if is_much_more("pause_seconds"):
         harms["pause_seconds"] = f"a pause of {cell['pause_seconds']} s"
     return harms
 

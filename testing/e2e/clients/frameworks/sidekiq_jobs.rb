@@ -8,6 +8,8 @@ settings = { url: "redis://redis", sentinels: sentinels, role: :master }
 Sidekiq.configure_client { |config| config.redis = settings }
 Sidekiq.configure_server do |config|
   config.redis = settings
+  # By default the scheduler looks every five seconds, and would miss most restarts.
+  config.options[:poll_interval_average] = 0.2
   config.error_handlers << proc { |error| print "error #{error.inspect}\n" }
 end
 
@@ -21,8 +23,8 @@ end
 
 unless Sidekiq.server?
   1.step do |number|
-    # Not `perform_in`: the scheduler pops a job before it pushes it, and loses it at any error in between.
-    Delivery.perform_async(number)
+    # The scheduler pops a job before it pushes it, so any error in between would lose a scheduled job.
+    number.even? ? Delivery.perform_async(number) : Delivery.perform_in(1, number)
     puts "sent #{number}"
   rescue Redis::BaseError => e
     puts "error #{e.inspect}"
