@@ -20,6 +20,7 @@ pub mod outside;
 pub mod pages;
 mod programs;
 pub mod results;
+mod seeds;
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -29,8 +30,10 @@ use clap::builder::PossibleValuesParser;
 use clap::{ArgGroup, Args, value_parser};
 use report::campaign::Kind;
 
+use self::coverage::Coverage;
 use self::programs::{Program, Programs};
 use self::results::{Outcome, Record, Results, abbreviated};
+use self::seeds::Search;
 use crate::builds::{Build, SIM_CLUSTER};
 use crate::check::code::Code;
 use crate::check::results::{Entry, Verdict, summarize};
@@ -61,18 +64,12 @@ pub struct EvidenceArgs {
     /// The commit that the given althing was built from; for the parts `cluster` and `cluster/marks`, the given sim-cluster
     #[arg(long, requires = "built")]
     commit: Option<String>,
-    /// The longest that a campaign runs. In `sim`, each protocol is a campaign of five minutes or less
+    /// The longest that a campaign runs. In `sim`, each protocol is a campaign of five minutes or less. `cluster` runs as many campaigns as Stable needs
     #[arg(long, default_value_t = CAMPAIGN_MINUTES_MAX, value_parser = value_parser!(u32).range(1..=i64::from(CAMPAIGN_MINUTES_MAX)))]
     minutes: u32,
     /// In `sim`, run only this protocol, and keep the results of the others; repeatable
     #[arg(long = "protocol", value_name = "NAME", value_parser = PossibleValuesParser::new(campaigns::protocol_names()))]
     protocols: Vec<String>,
-    /// In `cluster`, give every seed this workload, for a service that lacks seeds; repeatable
-    #[arg(long = "workload", value_name = "NAME", value_parser = PossibleValuesParser::new(maturity::workloads()))]
-    workloads: Vec<String>,
-    /// In `cluster`, give every seed only mild troubles
-    #[arg(long)]
-    mild: bool,
 }
 
 impl EvidenceArgs {
@@ -135,7 +132,7 @@ pub fn run(args: &EvidenceArgs) -> anyhow::Result<()> {
         let started = Instant::now();
         let verdict = if let Err(error) = part.row.provide_needs() {
             Verdict::NotRun(format!("{error:#}"))
-        } else if let Err(error) = run_and_save(part, commit, &programs, args) {
+        } else if let Err(error) = run_part(part, &commit, &programs, args) {
             eprintln!("error: {error:#}");
             Verdict::Failed
         } else {
@@ -166,8 +163,6 @@ pub fn run_row(row: &'static Row) -> anyhow::Result<()> {
         commit: None,
         minutes: CAMPAIGN_MINUTES_MAX,
         protocols: Vec::new(),
-        workloads: Vec::new(),
-        mild: false,
     })
 }
 
@@ -175,6 +170,9 @@ pub fn run_row(row: &'static Row) -> anyhow::Result<()> {
 fn is_done(part: Part, results: &Results, programs: &mut Programs) -> anyhow::Result<bool> {
     let code = Code::at(&programs.commit(part.server())?)?.fingerprint(part.row);
     let has_passed = results.has_passed(part.name(), &code);
+    if has_passed && part.kind() == Some(Kind::Cluster) {
+        return Ok(Search::next(&results.0[part.name()].outcome.coverage).is_none());
+    }
     if !has_passed || !part.is_check() {
         return Ok(has_passed);
     }
@@ -182,12 +180,40 @@ fn is_done(part: Part, results: &Results, programs: &mut Programs) -> anyhow::Re
     Ok(results.0[part.name()].build == Some(programs.identity(part.server())?.build))
 }
 
-fn run_and_save(part: Part, commit: String, programs: &Programs, args: &EvidenceArgs) -> anyhow::Result<()> {
+/// `cluster` goes on until every service has its seeds. A failure ends it, since the mend will expire the seeds that have held.
+fn run_part(part: Part, commit: &str, programs: &Programs, args: &EvidenceArgs) -> anyhow::Result<()> {
+    if part.kind() != Some(Kind::Cluster) {
+        return run_and_save(part, commit.to_owned(), programs, args, &Search::default());
+    }
+    let code = Some(Code::at(commit)?.fingerprint(part.row));
+    let held_so_far = || -> anyhow::Result<Coverage> {
+        let record = Results::load()?.0.remove(part.name()).filter(|record| record.code == code);
+        let coverage = record.map(|record| record.outcome.coverage).unwrap_or_default();
+        println!("{}", seeds::progress(&coverage));
+        Ok(coverage)
+    };
+    // A part that is named always runs, also if no seed is lacking.
+    let mut search = Search::next(&held_so_far()?).unwrap_or_default();
+    loop {
+        run_and_save(part, commit.to_owned(), programs, args, &search)?;
+        let Some(next) = Search::next(&held_so_far()?) else { return Ok(()) };
+        ensure!(next != search, "no seed of {} has run what is lacking", search.options().join(" "));
+        search = next;
+    }
+}
+
+fn run_and_save(
+    part: Part,
+    commit: String,
+    programs: &Programs,
+    args: &EvidenceArgs,
+    search: &Search,
+) -> anyhow::Result<()> {
     let identity = programs.identity(part.server())?;
     let version = Some(identity.version);
     let code = Some(Code::at(&commit)?.fingerprint(part.row));
     let sha256 = Some(command::sha256(programs.path(part.server()))?);
-    let mut outcome = part.run(programs, &commit, args).unwrap_or_else(|error| {
+    let mut outcome = part.run(programs, &commit, args, search).unwrap_or_else(|error| {
         eprintln!("error: {error:#}");
         Outcome::default()
     });
@@ -272,11 +298,17 @@ impl Part {
         [&[self.server()], drivers].concat()
     }
 
-    fn run(self, programs: &Programs, commit: &str, args: &EvidenceArgs) -> anyhow::Result<Outcome> {
+    fn run(
+        self,
+        programs: &Programs,
+        commit: &str,
+        args: &EvidenceArgs,
+        search: &Search,
+    ) -> anyhow::Result<Outcome> {
         match self.method {
             Method::Suite(suite) => suite.run(programs),
             Method::Comparison => comparison::run(programs.path(Program::Althing)),
-            Method::Campaign(runner) => runner.run(programs, commit, args),
+            Method::Campaign(runner) => runner.run(programs, commit, args, search),
             Method::Benchmarks => benchmarks(programs, commit),
             Method::Check => checks::run(self.row, programs),
         }
@@ -324,8 +356,6 @@ mod tests {
             ("--minutes 0", false),
             ("sim --protocol raft --protocol archive", true),
             ("sim --protocol none", false),
-            ("cluster --workload sagas --workload eventual --mild", true),
-            ("cluster --workload lock-races", false),
         ] {
             let words = ["evidence"].into_iter().chain(line.split_whitespace());
             assert_eq!(Line::try_parse_from(words).is_ok(), is_accepted, "{line}");

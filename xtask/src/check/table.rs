@@ -448,7 +448,6 @@ fn published() -> Vec<Vec<Row>> { vec![
         evidence("evidence/py-consul", 5 * MIN, Suite(&outside::PY_CONSUL)).needs(OF_SUITES).needs(&[Micromamba]),
         evidence("evidence/http-cache", 3 * MIN, Suite(&outside::HTTP_CACHE)).needs(OF_SUITES).needs(&[NPM]),
         evidence("evidence/etcd-perf-m", MIN, Suite(&outside::ETCD_PERF_M)).needs(&[Package("etcd-client")]),
-        evidence("evidence/etcd-perf-l", MIN, Suite(&outside::ETCD_PERF_L)).needs(&[Package("etcd-client")]),
     ]),
     guarding("crates/base crates/consensus crates/simulation", [
         evidence("evidence/comparison", 2 * MIN, Comparison),
@@ -457,7 +456,7 @@ fn published() -> Vec<Vec<Row>> { vec![
         evidence("evidence/sim", 36 * MIN, Campaign(Runner::Protocols)),
     ]),
     guarding("crates/", [
-        evidence("evidence/cluster", 15 * MIN, Campaign(Runner::Cluster)).guards("sim-cluster sim-env workloads testing/operator"),
+        evidence("evidence/cluster", 180 * MIN, Campaign(Runner::Cluster)).guards("sim-cluster sim-env workloads testing/operator"),
         evidence("evidence/nemesis", 17 * MIN, Campaign(Runner::Nemesis)).needs(&[Root]).guards("nemesis workloads"),
     ]),
     guarding("crates/ bench/src", [

@@ -12,6 +12,7 @@ use super::EvidenceArgs;
 use super::coverage::Coverage;
 use super::programs::{Program, Programs};
 use super::results::Outcome;
+use super::seeds::Search;
 use crate::command::{self, root};
 use crate::{ledger, simulation};
 
@@ -73,10 +74,13 @@ impl Runner {
         programs: &Programs,
         commit: &str,
         args: &EvidenceArgs,
+        search: &Search,
     ) -> anyhow::Result<Outcome> {
         let has_passed = match self {
             Runner::Protocols => protocols(programs.path(Program::Althing), commit, args),
-            Runner::Cluster => return cluster(programs.path(Program::SimCluster), commit, args),
+            Runner::Cluster => {
+                return cluster(programs.path(Program::SimCluster), commit, args.minutes, search);
+            }
             Runner::Nemesis => nemesis(programs, commit, args.minutes),
         }?;
         Ok(Outcome { has_passed, ..Outcome::default() })
@@ -117,27 +121,20 @@ fn protocol_runs(minutes_max: u32) -> impl Iterator<Item = (Vec<&'static str>, u
     consensus.chain(others).map(move |(run, minutes)| (run, minutes.min(minutes_max)))
 }
 
-fn cluster(sim_cluster: &Path, commit: &str, args: &EvidenceArgs) -> anyhow::Result<Outcome> {
+fn cluster(sim_cluster: &Path, commit: &str, minutes: u32, search: &Search) -> anyhow::Result<Outcome> {
     let begun = Begun::now();
-    let mut search = Command::new(sim_cluster);
-    search.args(["--minutes", &args.minutes.to_string(), "--keep-going", "--json"]);
-    search.args(pinned_choices(&args.workloads, args.mild));
-    let finished = command::tee(search)?;
+    let mut command = Command::new(sim_cluster);
+    command.args(["--minutes", &minutes.to_string(), "--keep-going", "--json"]).args(search.options());
+    println!("sim cluster --minutes={minutes} {}", search.options().join(" "));
+    let finished = command::tee(command)?;
     let (campaign, is_whole) = read_cluster(&finished.output, &begun);
     let threads = std::thread::available_parallelism()?.get() as u64;
     // What has run counts, also if the search itself broke off.
     let is_clean = record(Campaign { threads, ..campaign }, commit)?;
     ensure!(is_whole, "sim-cluster ended with {}, and without a summary of its seeds", finished.status);
-    let coverage = Coverage::read(&finished.output).context("sim-cluster has not named its marks")?;
+    let coverage = Coverage::read(&finished.output, search.is_pinned())
+        .context("sim-cluster has not named its marks")?;
     Ok(Outcome { has_passed: is_clean && finished.status.success(), coverage, ..Outcome::default() })
-}
-
-/// The options of `sim cluster` that pin these choices. The seeds stay small, and still draw their features and faults.
-fn pinned_choices(workloads: &[String], is_mild: bool) -> Vec<&str> {
-    let size = (is_mild || !workloads.is_empty()).then_some(["--with", "small"]);
-    let mildness = is_mild.then_some(["--with", "mild"]);
-    let services = workloads.iter().map(|name| ["--service", name]);
-    size.into_iter().chain(mildness).chain(services).flatten().collect()
 }
 
 /// Also returns whether the summary counts the seeds that were read.
@@ -218,13 +215,6 @@ warning: seed 7 is still running
             assert_eq!([minutes(name, 15), minutes(name, 2)], [5, 2]);
         }
         assert_eq!(minutes("swim", 15), 2);
-    }
-
-    #[test]
-    fn a_campaign_pins_only_what_was_asked_for() {
-        assert!(pinned_choices(&[], false).is_empty());
-        assert_eq!(pinned_choices(&[], true).join(" "), "--with small --with mild");
-        assert_eq!(pinned_choices(&["sagas".to_owned()], false).join(" "), "--with small --service sagas");
     }
 
     #[test]

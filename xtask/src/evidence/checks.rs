@@ -82,7 +82,9 @@ fn simulate(sim_cluster: &Path, commands: &[&str]) -> anyhow::Result<Outcome> {
         let mut command = Command::new(sim_cluster);
         command.args(arguments.split_whitespace()).arg("--json");
         let finished = command::tee(command)?;
-        outcome.coverage.add(&Coverage::read(&finished.output).context("sim-cluster printed no summary")?);
+        let is_pinned = true;
+        let coverage = Coverage::read(&finished.output, is_pinned);
+        outcome.coverage.add(&coverage.context("sim-cluster printed no summary")?);
         outcome.has_passed &= finished.status.success();
     }
     Ok(outcome)

@@ -9,13 +9,13 @@ use super::maturity::SERVICES;
 /// Counts of seeds. A seed that failed counts for nothing.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Coverage {
+    /// The seeds that drew every choice themselves. The other counts include pinned seeds.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub unpinned: u64,
     /// Only those that the table of maturity names.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub workloads: BTreeMap<String, u64>,
-    /// By the name of a service, the seeds that ran any of its workloads.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub services: BTreeMap<String, u64>,
-    /// As `services`, but only the seeds with mild troubles, in which no client may be refused.
+    /// By the name of a service, the seeds that ran any of its workloads with only mild troubles, in which no client may be refused.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub mild: BTreeMap<String, u64>,
     /// All marks of the program, each as `crate: text`.
@@ -27,29 +27,29 @@ pub struct Coverage {
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Line {
-    Seed { setup: String, mild: bool, marks: Vec<String>, failure: Option<serde_json::Value> },
+    Seed { services: Vec<String>, mild: bool, marks: Vec<String>, failure: Option<serde_json::Value> },
     Summary { missed_marks: Vec<String> },
 }
 
 impl Coverage {
     /// `None` without the summary, since only that names the marks that were missed.
-    pub fn read(output: &str) -> Option<Coverage> {
+    pub fn read(output: &str, is_pinned: bool) -> Option<Coverage> {
         let mut coverage = Coverage::default();
         for line in output.lines().filter_map(|line| serde_json::from_str(line).ok()) {
             match line {
-                Line::Seed { setup, mild, marks, failure } => {
+                Line::Seed { services: mut workloads, mild, marks, failure } => {
                     let held = u64::from(failure.is_none());
-                    let is_named = |word: &&str| SERVICES.iter().any(|it| it.workloads.contains(word));
-                    let workloads: Vec<&str> = setup.split([' ', ',']).filter(is_named).collect();
-                    for &workload in &workloads {
-                        *coverage.workloads.entry(workload.to_owned()).or_default() += held;
+                    if !is_pinned {
+                        coverage.unpinned += held;
                     }
+                    workloads.retain(|name| SERVICES.iter().any(|it| it.workloads.contains(&name.as_str())));
                     for service in SERVICES {
-                        if service.workloads.iter().any(|own| workloads.contains(own)) {
-                            *coverage.services.entry(service.name.to_owned()).or_default() += held;
-                            *coverage.mild.entry(service.name.to_owned()).or_default() +=
-                                held * u64::from(mild);
+                        if mild && workloads.iter().any(|name| service.workloads.contains(&name.as_str())) {
+                            *coverage.mild.entry(service.name.to_owned()).or_default() += held;
                         }
+                    }
+                    for workload in workloads {
+                        *coverage.workloads.entry(workload).or_default() += held;
                     }
                     for mark in marks {
                         *coverage.marks.entry(mark).or_default() += held;
@@ -64,10 +64,14 @@ impl Coverage {
         None
     }
 
+    pub fn seeds_with(&self, workload: &str) -> u64 {
+        self.workloads.get(workload).copied().unwrap_or(0)
+    }
+
     pub fn add(&mut self, other: &Coverage) {
+        self.unpinned += other.unpinned;
         for (sums, counts) in [
             (&mut self.workloads, &other.workloads),
-            (&mut self.services, &other.services),
             (&mut self.mild, &other.mild),
             (&mut self.marks, &other.marks),
         ] {
@@ -78,31 +82,36 @@ impl Coverage {
     }
 }
 
+fn is_zero(count: &u64) -> bool {
+    *count == 0
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
 
-    const SEEDS: &str = r#"{"setup":"3 members, raft, knobs jobs placed-jobs, Restore","mild":false,"marks":["a"],"failure":null}
-{"setup":"3 members, raft, jobs","mild":true,"marks":[],"failure":null}
-{"setup":"3 members, zab, jobs","mild":true,"marks":["a","b"],"failure":{"check":"jobs"}}
+    const SEEDS: &str = r#"{"services":["jobs","placed-jobs","scripts"],"mild":false,"marks":["a"],"failure":null}
+{"services":["jobs"],"mild":true,"marks":[],"failure":null}
+{"services":["jobs"],"mild":true,"marks":["a","b"],"failure":{"check":"jobs"}}
 "#;
 
     #[test]
-    fn only_seeds_that_held_count_once_for_each_service_and_campaigns_add_up() {
-        let read = || Coverage::read(&format!(r#"{SEEDS}{{"missed_marks":["c"]}}"#)).unwrap();
-        let mut coverage = read();
-        coverage.add(&read());
+    fn only_seeds_that_held_count_and_a_pinned_one_never_counts_as_unpinned() {
+        let read =
+            |is_pinned| Coverage::read(&format!(r#"{SEEDS}{{"missed_marks":["c"]}}"#), is_pinned).unwrap();
+        let mut coverage = read(false);
+        coverage.add(&read(true));
         assert_eq!(
             serde_json::to_value(&coverage).unwrap(),
             json!({
                 "workloads": { "jobs": 4, "placed-jobs": 2 },
-                "services": { "Redis": 4 },
+                "unpinned": 2,
                 "mild": { "Redis": 2 },
                 "marks": { "a": 2, "b": 0, "c": 0 },
             })
         );
-        assert_eq!(Coverage::read(SEEDS), None);
+        assert_eq!(Coverage::read(SEEDS, false), None);
     }
 }

@@ -3,15 +3,14 @@
 pub mod sections;
 mod services;
 
-use std::collections::BTreeSet;
-
 use report::campaign::{Campaign, Kind};
 
-pub use self::services::{CLIENT_FAULTS, SERVICES};
-use self::services::{DIRECTED_RUNS, Service};
+use self::services::DIRECTED_RUNS;
+pub use self::services::{CLIENT_FAULTS, SERVICES, Service};
 use super::coverage::Coverage;
 use super::follow_up;
 use super::results::{Record, Results};
+use super::seeds::{self, Shortfall};
 
 /// The figure of a check of overload: the rate of answered requests, in per cent of the rate without overload.
 pub const USEFUL_PERCENT: &str = "useful_percent";
@@ -25,12 +24,6 @@ const SHARED_CAMPAIGNS: [(&str, Kind, &str); 2] =
 
 /// How the marks of the driver begin, on which every service runs.
 const DRIVER_MARKS: &str = "node:";
-
-/// With this many seeds, a fault that fails one seed in twenty is missed less than one time in a hundred.
-const FRESH_SEEDS_MIN: u64 = 100;
-
-/// How many of them must have had only mild troubles, in which no client may be refused.
-const MILD_SEEDS_MIN: u64 = 10;
 
 /// The results that are of the checked-out code.
 struct Release<'a> {
@@ -53,11 +46,7 @@ enum Gap {
     Failed(&'static str),
     /// A failure was mended, and too few seeds have run since.
     FollowUp(&'static str),
-    Seeds {
-        kind: &'static str,
-        held: u64,
-        needed: u64,
-    },
+    Seeds(Vec<Shortfall>),
     Marks {
         missed: usize,
         all: usize,
@@ -68,11 +57,6 @@ enum Gap {
 /// Whether a criterion depends on this row of the table of checks.
 pub fn needs(row: &str) -> bool {
     rows().any(|name| name == row)
-}
-
-/// The workloads of `sim cluster` whose seeds count for a service.
-pub fn workloads() -> BTreeSet<&'static str> {
-    SERVICES.iter().flat_map(|it| it.workloads).copied().collect()
 }
 
 fn rows() -> impl Iterator<Item = &'static str> {
@@ -138,20 +122,16 @@ impl<'a> Release<'a> {
         if self.has_failing_seed {
             return Some(Gap::Failed(NAME));
         }
-        let has_held = |workload: &str| (self.seeds_with(workload) > 0).then_some(true);
+        let has_held = |workload: &str| (self.fresh.seeds_with(workload) > 0).then_some(true);
         if let Some(gap) = gap(NAME, service.workloads, &has_held) {
             return Some(gap);
         }
         if follow_up::is_due(Kind::Cluster, self.ledger) {
             return Some(Gap::FollowUp(NAME));
         }
-        for (kind, counts, needed) in
-            [("fresh", &self.fresh.services, FRESH_SEEDS_MIN), ("mild", &self.fresh.mild, MILD_SEEDS_MIN)]
-        {
-            let held = counts.get(service.name).copied().unwrap_or(0);
-            if held < needed {
-                return Some(Gap::Seeds { kind, held, needed });
-            }
+        let shortfalls = seeds::shortfalls(service, &self.fresh);
+        if !shortfalls.is_empty() {
+            return Some(Gap::Seeds(shortfalls));
         }
         let (missed, all) = self.marks(&[service.crates, DRIVER_MARKS]);
         (!missed.is_empty()).then_some(Gap::Marks { missed: missed.len(), all })
@@ -177,10 +157,6 @@ impl<'a> Release<'a> {
 
     fn useful_percent(&self, row: &str) -> Option<u64> {
         self.record(row)?.outcome.figures.get(USEFUL_PERCENT)?.as_u64()
-    }
-
-    fn seeds_with(&self, workload: &str) -> u64 {
-        self.fresh.workloads.get(workload).copied().unwrap_or(0)
     }
 
     /// Of the marks that begin with one of `prefixes`: those that no seed has reached, and how many there are.
@@ -220,12 +196,13 @@ mod tests {
     use super::*;
     use crate::check::table::TABLE;
     use crate::evidence::checks;
+    use crate::evidence::seeds::SeedKind;
 
     const SERVICE: Service = Service {
         name: "own",
         readme: ["", ""],
         comparisons: &["compared"],
-        workloads: &["jobs"],
+        workloads: &["jobs", "rare"],
         crates: "own-",
         clients: &["stock"],
         limits: &["large"],
@@ -236,6 +213,7 @@ mod tests {
     #[test]
     fn a_missing_a_failed_an_expired_and_a_thin_result_never_count() {
         assert_eq!(gaps(&SERVICE, &complete(), &[]), []);
+        let too_few = |kind, held, needed| Gap::Seeds(vec![Shortfall { kind, held, needed }]);
         let missed_by_driver = json!({ "own-port: a": 2, "own-port: b": 0, "node: d": 0 });
         for (part, field, value, expected) in [
             ("compared", "passed", json!(false), Gap::Failed("generated comparison")),
@@ -243,13 +221,14 @@ mod tests {
             ("large", "figures", json!({}), Gap::NotRun("largest size and overload")),
             (CAMPAIGNS, "is_expired", json!(true), Gap::NotRun("cluster simulation")),
             (CAMPAIGNS, "workloads", json!({ "jobs": 0 }), Gap::NotRun("cluster simulation")),
+            (CAMPAIGNS, "unpinned", json!(399), too_few(SeedKind::Unpinned, 399, 400)),
             (
                 CAMPAIGNS,
-                "services",
-                json!({ "own": 99 }),
-                Gap::Seeds { kind: "fresh", held: 99, needed: 100 },
+                "workloads",
+                json!({ "jobs": 900, "rare": 99 }),
+                too_few(SeedKind::Workload("rare"), 99, 100),
             ),
-            (CAMPAIGNS, "mild", json!({}), Gap::Seeds { kind: "mild", held: 0, needed: 10 }),
+            (CAMPAIGNS, "mild", json!({}), too_few(SeedKind::Mild, 0, 10)),
             (CAMPAIGNS, "marks", missed_by_driver, Gap::Marks { missed: 1, all: 3 }),
             (DIRECTED_RUNS, "is_expired", json!(true), Gap::Marks { missed: 1, all: 3 }),
             (DIRECTED_RUNS, "passed", json!(false), Gap::Failed("cluster simulation")),
@@ -324,15 +303,14 @@ mod tests {
         }
         results["large"]["figures"] = json!({ USEFUL_PERCENT: 84 });
         results[CLIENT_FAULTS]["figures"] = json!({ "stock": 0 });
-        results[CAMPAIGNS]["workloads"] = json!({ "jobs": 100 });
-        results[CAMPAIGNS]["services"] = json!({ "own": 100 });
+        results[CAMPAIGNS]["unpinned"] = json!(400);
+        results[CAMPAIGNS]["workloads"] = json!({ "jobs": 100, "rare": 100 });
         results[CAMPAIGNS]["mild"] = json!({ "own": 10 });
         results[CAMPAIGNS]["marks"] =
             json!({ "own-port: a": 2, "own-port: b": 0, "other: c": 0, "node: d": 1 });
         results[DIRECTED_RUNS]["marks"] = json!({ "own-port: a": 0, "own-port: b": 1 });
         // Directed runs make up for no fresh seed.
-        results[DIRECTED_RUNS]["workloads"] = json!({ "jobs": 100 });
-        results[DIRECTED_RUNS]["services"] = json!({ "own": 100 });
+        results[DIRECTED_RUNS]["workloads"] = json!({ "jobs": 100, "rare": 100 });
         results
     }
 

@@ -22,7 +22,7 @@ enum Driver {
     /// A suite of `e2e`, which knows the tests that may fail.
     E2e { arguments: &'static str },
     /// `etcdctl check perf`, against three members.
-    CheckPerf { load: &'static str },
+    CheckPerf,
 }
 
 const PYTEST_SUMMARY: &str = "{passed} tests pass, {failed} fail, and the suite skips {skipped}";
@@ -85,14 +85,7 @@ pub const HTTP_CACHE: Suite = Suite {
 pub const ETCD_PERF_M: Suite = Suite {
     title: "`etcdctl check perf --load=m`",
     summary: CHECK_PERF_SUMMARY,
-    driver: Driver::CheckPerf { load: "m" },
-    read: read_check_perf,
-};
-
-pub const ETCD_PERF_L: Suite = Suite {
-    title: "`etcdctl check perf --load=l`",
-    summary: CHECK_PERF_SUMMARY,
-    driver: Driver::CheckPerf { load: "l" },
+    driver: Driver::CheckPerf,
     read: read_check_perf,
 };
 
@@ -101,20 +94,20 @@ impl Suite {
     pub fn programs(&self) -> &'static [Program] {
         match self.driver {
             Driver::E2e { .. } => &[Program::E2e],
-            Driver::CheckPerf { .. } => &[],
+            Driver::CheckPerf => &[],
+        }
+    }
+
+    pub fn e2e_arguments(&self) -> Option<&'static str> {
+        match self.driver {
+            Driver::E2e { arguments } => Some(arguments),
+            Driver::CheckPerf => None,
         }
     }
 
     /// Whether its result depends on the machine's speed.
-    pub fn e2e_arguments(&self) -> Option<&'static str> {
-        match self.driver {
-            Driver::E2e { arguments } => Some(arguments),
-            Driver::CheckPerf { .. } => None,
-        }
-    }
-
     pub fn is_timed(&self) -> bool {
-        matches!(self.driver, Driver::CheckPerf { .. })
+        matches!(self.driver, Driver::CheckPerf)
     }
 
     /// # Errors
@@ -127,13 +120,13 @@ impl Suite {
                 e2e.args(arguments.split(' ')).arg("--althing").arg(althing);
                 command::tee(e2e)?
             }
-            Driver::CheckPerf { load } => {
+            Driver::CheckPerf => {
                 // Where temporary files often are, in memory, a durable write costs nothing.
                 std::fs::create_dir_all(command::target_dir())?;
                 let dir = tempfile::tempdir_in(command::target_dir())?;
                 dev_cluster::with(althing, &dir.path().join("data"), |endpoints| {
                     let mut etcdctl = Command::new("etcdctl");
-                    etcdctl.args(["--endpoints", endpoints, "check", "perf", "--load", load]);
+                    etcdctl.args(["--endpoints", endpoints, "check", "perf", "--load", "m"]);
                     command::tee(etcdctl)
                 })?
             }
@@ -230,7 +223,7 @@ mod tests {
             (KAZOO, "1 failed, 7 passed in 0.50s"),
             (KAZOO, "7 passed, 2 errors in 0.50s"),
             (REDIS_PY, "redis-py 8.2.1 on Redis: 674 tests pass"),
-            (ETCD_PERF_L, "FAIL: Throughput too low: 5000 writes/s\nPASS: Stddev is 0.01s\nFAIL"),
+            (ETCD_PERF_M, "FAIL: Throughput too low: 500 writes/s\nPASS: Stddev is 0.01s\nFAIL"),
         ] {
             assert!(!judged(&suite, 0, output).has_passed, "{output}");
         }

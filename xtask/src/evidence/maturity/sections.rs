@@ -58,7 +58,9 @@ fn describe(gaps: &[Gap]) -> String {
             Gap::NotRun(criterion) => ("Not yet run on this code", criterion.to_owned()),
             Gap::Failed(criterion) => ("**Failed**", criterion.to_owned()),
             Gap::FollowUp(criterion) => ("Too few seeds since a failure was mended", criterion.to_owned()),
-            Gap::Seeds { kind, held, needed } => ("Too few seeds", format!("{held} of {needed} {kind} ones")),
+            Gap::Seeds(ref shortfalls) => {
+                ("Too few seeds", Vec::from_iter(shortfalls.iter().map(ToString::to_string)).join("; "))
+            }
             Gap::Marks { missed, all } => {
                 ("Not reached in simulation", format!("{missed} of {all} rare states"))
             }
@@ -88,7 +90,7 @@ fn checks(release: &Release<'_>) -> String {
             "\n| {} | {} | {} | {} | {} |",
             service.name,
             instead(service.comparisons, &|row| format!("`{row}`")),
-            list(service.workloads, &|name| format!("`{name}` ({})", release.seeds_with(name))),
+            list(service.workloads, &|name| format!("`{name}` ({})", release.fresh.seeds_with(name))),
             instead(service.clients, &str::to_owned),
             instead(service.limits, &|row| match release.useful_percent(row) {
                 Some(percent) => format!("`{row}` ({percent} %)"),
@@ -96,7 +98,7 @@ fn checks(release: &Release<'_>) -> String {
             }),
         );
     }
-    table
+    format!("{table}\n\nUnpinned seeds that held: {}.", release.fresh.unpinned)
 }
 
 fn records(release: &Release<'_>) -> String {
