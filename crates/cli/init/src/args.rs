@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use crate::authority::Purpose;
-use crate::roster::Member;
+use crate::roster::{CertName, Member};
 use crate::template::{Service, Setting};
 
 /// `althing init`.
@@ -24,6 +24,9 @@ pub struct InitArgs {
     /// A member that joins the running cluster, or replaces the one of that name, whose zone is the default
     #[arg(long, value_name = "NAME=ADDRESS[@ZONE]", conflicts_with = "members")]
     pub(crate) add: Option<Member>,
+    /// A further DNS name or IP address for the certificates that clients see, such as a load balancer's; repeatable, and kept in cluster.yaml
+    #[arg(long, value_name = "NAME")]
+    pub(crate) cert_name: Vec<CertName>,
     /// Issue new certificates for the members' keys
     #[arg(long)]
     pub(crate) renew: bool,

@@ -24,7 +24,7 @@ const VALID_DAYS: u32 = 365;
 pub struct Identity<'a> {
     pub member: &'a Member,
     pub authority: &'a Authority,
-    /// The hosts in the member's advertised client or peer URLs. The certificate must be valid for each.
+    /// The hosts in the member's advertised client or peer URLs, and the names of `--cert-name`. The certificate must be valid for each.
     pub hosts: Vec<String>,
 }
 

@@ -60,7 +60,7 @@ pub fn run(args: &InitArgs) -> Outcome {
     let mut top = Directory::at(args.dir.clone());
     let stored = Roster::read(&top)?;
     let is_new = stored.is_none();
-    let roster = Roster::next(stored, &args.members, args.add.as_ref())?;
+    let roster = Roster::next(stored, &args.members, args.add.as_ref())?.with_cert_names(&args.cert_name);
     let mut template = Template::read(&top, is_new)?.with_services(&args.services).with_settings(&args.set);
     if let Some(added) = &args.add {
         template = template.admitting(added, &roster)?;
@@ -99,7 +99,15 @@ pub fn run(args: &InitArgs) -> Outcome {
 
     let mut requests = Vec::new();
     for (member, configuration) in roster.members().iter().zip(&configurations) {
-        requests.extend(write_member(&mut top, member, configuration, &authorities, &template, args.renew)?);
+        requests.extend(write_member(
+            &mut top,
+            member,
+            configuration,
+            &authorities,
+            &template,
+            &roster,
+            args.renew,
+        )?);
     }
     if !requests.is_empty() {
         return Err(Failure::new(format_args!(
@@ -152,7 +160,7 @@ fn prepare_authority(
         authority = authority.without_predecessors()?;
         for member in roster.members() {
             let credentials = top.below(&member.name).below(CREDENTIALS);
-            let hosts = template.advertised_hosts(member, purpose)?;
+            let hosts = template.certified_hosts(roster, member, purpose)?;
             Identity { member, authority: &authority, hosts }.verify(&credentials).map_err(|failure| {
                 Failure::new(format_args!("{} still needs the old CA: {}", member.name, failure.what()))
                     .next("run `althing init --renew`, and deploy every member")
@@ -171,6 +179,7 @@ fn write_member(
     configuration: &str,
     authorities: &[Authority],
     template: &Template,
+    roster: &Roster,
     renews: bool,
 ) -> Result<Vec<String>, Failure> {
     let mut etc = top.below(&member.name);
@@ -182,7 +191,7 @@ fn write_member(
     let mut requests = Vec::new();
     for authority in authorities {
         credentials.update(authority.purpose.certificate_file(), &authority.trusted(), Access::Public)?;
-        let hosts = template.advertised_hosts(member, authority.purpose)?;
+        let hosts = template.certified_hosts(roster, member, authority.purpose)?;
         match (Identity { member, authority, hosts }).prepare(&mut credentials, renews)? {
             Issued::Valid => {}
             Issued::Requested { request, certificate, why } => {

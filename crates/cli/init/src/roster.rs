@@ -1,4 +1,4 @@
-//! `cluster.yaml`: the members, and whether they are still the initial ones.
+//! `cluster.yaml`: the members, whether they are still the initial ones, and the names that they share.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -27,12 +27,19 @@ pub struct Member {
     pub zone: Option<String>,
 }
 
+/// `--cert-name`: an IP address without brackets, or a DNS name, under which clients reach any member.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+pub struct CertName(String);
+
 /// The members.
 #[derive(Debug, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Roster {
     state: State,
     members: Vec<Member>,
+    #[serde(default)]
+    cert_names: Vec<CertName>,
 }
 
 /// Every member's `initial-cluster-state`. After a change of members it is `existing` for the initial ones too: with an empty data
@@ -69,7 +76,11 @@ impl Roster {
                     "add one with --add; for a new cluster with the same keys, delete {FILE} first"
                 )));
             }
-            _ => Roster { state: State::New, members: initial.to_vec() },
+            (stored, _) => Roster {
+                state: State::New,
+                members: initial.to_vec(),
+                cert_names: stored.map(|stored| stored.cert_names).unwrap_or_default(),
+            },
         };
         if let Some(added) = added {
             roster.state = State::Existing;
@@ -83,12 +94,28 @@ impl Roster {
         roster.check().map(|()| roster)
     }
 
+    pub fn with_cert_names(mut self, added: &[CertName]) -> Roster {
+        for name in added {
+            if !self.cert_names.contains(name) {
+                self.cert_names.push(name.clone());
+            }
+        }
+        self
+    }
+
+    pub fn cert_names(&self) -> impl Iterator<Item = String> {
+        self.cert_names.iter().map(|name| name.0.clone())
+    }
+
     pub fn write(&self, top: &mut Directory) -> Result<(), Failure> {
         let members: String = self.members.iter().map(|member| format!("  - {member}\n")).collect();
-        let text = format!(
+        let mut text = format!(
             "# `althing init` keeps this list. Delete the line of a member that you have removed.\nstate: {}\nmembers:\n{members}",
             self.state()
         );
+        if !self.cert_names.is_empty() {
+            text += &format!("cert-names: {}\n", serde_json::json!(Vec::from_iter(self.cert_names())));
+        }
         top.update(FILE, &text, Access::Public)
     }
 
@@ -153,19 +180,38 @@ impl FromStr for Member {
         if name == crate::DEPLOY || FILE_ENDINGS.iter().any(|ending| name.ends_with(ending)) {
             return Err("the name is kept for a file".to_owned());
         }
-        let bare = address.strip_prefix('[').and_then(|inner| inner.strip_suffix(']')).unwrap_or(address);
-        let address = match bare.parse::<IpAddr>() {
-            Ok(ip) if ip.is_unspecified() => return Err(format!("nobody can reach a member at {ip}")),
-            Ok(ip) => ip.to_string(),
-            Err(_) if is_host_name(address) => address.to_ascii_lowercase(),
-            Err(_) => {
-                return Err("the address must be an IP address or a DNS name, without a port".to_owned());
-            }
-        };
+        let address = parse_host(address)?;
         if zone == Some("") {
             return Err("the zone after @ is empty".to_owned());
         }
         Ok(Member { name: name.to_owned(), address, zone: zone.map(str::to_owned) })
+    }
+}
+
+/// An IP address without brackets, or a DNS name in lower case.
+fn parse_host(text: &str) -> Result<String, String> {
+    let bare = text.strip_prefix('[').and_then(|inner| inner.strip_suffix(']')).unwrap_or(text);
+    match bare.parse::<IpAddr>() {
+        Ok(ip) if ip.is_unspecified() => Err(format!("nobody can reach a member at {ip}")),
+        Ok(ip) => Ok(ip.to_string()),
+        Err(_) if is_host_name(text) => Ok(text.to_ascii_lowercase()),
+        Err(_) => Err("the address must be an IP address or a DNS name, without a port".to_owned()),
+    }
+}
+
+impl FromStr for CertName {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<CertName, String> {
+        parse_host(text).map(CertName)
+    }
+}
+
+impl TryFrom<String> for CertName {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<CertName, String> {
+        text.parse()
     }
 }
 
@@ -238,8 +284,11 @@ mod tests {
         ] {
             let list =
                 |text: &str| text.split_whitespace().map(|it| it.parse().unwrap()).collect::<Vec<Member>>();
-            let stored =
-                (!stored.is_empty()).then(|| Roster { state: State::Existing, members: list(stored) });
+            let stored = (!stored.is_empty()).then(|| Roster {
+                state: State::Existing,
+                members: list(stored),
+                cert_names: Vec::new(),
+            });
             let found = match Roster::next(stored, &list(initial), list(added).first()) {
                 Ok(next) => {
                     next.members.iter().fold(next.state().to_owned(), |all, it| format!("{all} {it}"))

@@ -142,13 +142,20 @@ impl Template {
     }
 
     /// The hosts at which others reach the member with TLS, on the port for `purpose`.
-    pub fn advertised_hosts(&self, member: &Member, purpose: Purpose) -> Result<Vec<String>, Failure> {
+    pub fn certified_hosts(
+        &self,
+        roster: &Roster,
+        member: &Member,
+        purpose: Purpose,
+    ) -> Result<Vec<String>, Failure> {
         let key = match purpose {
             Purpose::Clients => CLIENT_URLS,
             Purpose::Peers => PEER_URLS,
         };
         let urls = Url::parse_list(&self.required(member, key)?.join(","), key)?;
-        Ok(urls.iter().filter(|url| url.is_secure).map(|url| url.host().to_owned()).collect())
+        let advertised = urls.iter().filter(|url| url.is_secure).map(|url| url.host().to_owned());
+        // A peer must reach one certain member, so a name that all members share is only for clients.
+        Ok(advertised.chain(roster.cert_names().filter(|_| purpose == Purpose::Clients)).collect())
     }
 
     /// Whether the peer port also checks the names in certificates.

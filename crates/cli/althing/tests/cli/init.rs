@@ -207,6 +207,20 @@ fn a_certificate_has_the_advertised_hosts_and_keeps_its_names_while_the_address_
 }
 
 #[test]
+fn further_names_are_in_every_certificate_for_clients_also_of_a_later_member() {
+    let admin = Admin::new();
+    let has = |file: &str, name: &[u8]| admin.certificate(file).windows(name.len()).any(|it| it == name);
+    admin.init("n1=10.0.0.1 --cert-name LB.example");
+    assert_eq!(admin.init("--cert-name 10.0.0.100 --cert-name fd00::1").trim(), "n1: changed member.pem");
+    admin.init("--add n2=10.0.0.2");
+    for name in [&b"lb.example"[..], &[10, 0, 0, 100]] {
+        assert!(has("n1/althing/member.pem", name) && has("n2/althing/member.pem", name));
+        assert!(!has("n2/althing/peer.pem", name));
+    }
+    assert!(!admin.read("n1/althing.yaml").contains("lb.example"), "it is not advertised");
+}
+
+#[test]
 fn no_certificate_outlives_its_ca() {
     let admin = Admin::new();
     admin.make_ca("ca", None);

@@ -95,7 +95,7 @@ impl Source {
     pub fn verify(&self, name: &str, purpose: Purpose) -> Result<(), Failure> {
         let member = self.member(name)?;
         let authority = Authority::open(&mut Directory::at(self.top.path().to_owned()), purpose, false)?;
-        let hosts = self.template.advertised_hosts(member, purpose)?;
+        let hosts = self.template.certified_hosts(&self.roster, member, purpose)?;
         Identity { member, authority: &authority, hosts }.verify(&self.top.below(name).below(CREDENTIALS))
     }
 
