@@ -137,7 +137,8 @@ fn admit(session: &Session, spec: &'static Spec, args: &[&[u8]]) -> Result<Admit
     } else if session.hub.is_replaced() {
         replacement::admit(spec, args)?;
     }
-    session.login.authorise(session.hub.host.users().access_log(), spec, args)?;
+    let checked = sentinel::port::checked_args(session, spec, args);
+    session.login.authorise(session.hub.host.users().access_log(), spec, checked)?;
     if is_in_subscriber_mode(session)
         && !is_subscription(spec)
         && !matches!(spec.name, "ping" | "quit" | "reset")

@@ -157,6 +157,7 @@ impl Rights {
             |spec: &Spec| new.allows_command(self, spec, &[]) || !old.allows_command(earlier, spec, &[]);
         keeps_keys(Access::Read)
             && keeps_keys(Access::Write)
+            && (self.may_ask_for_master() || !earlier.may_ask_for_master())
             && old.channels.iter().all(|pattern| new.allows_channel_pattern(pattern))
             && crate::table().specs().iter().filter(is_standing).all(keeps_command)
     }

@@ -1,5 +1,7 @@
 //! Runs one command in the log: rights, expiry of its keys, then its code.
 
+use state_machine::Feature;
+
 use crate::context::{Class, Context};
 use crate::error::{Error, Result};
 use crate::expiry::expire_operands;
@@ -14,7 +16,10 @@ use crate::spec::{Handler, Spec, flag};
 pub(crate) fn execute(cx: &mut Context<'_>, spec: &Spec, args: &[&[u8]], out: &mut Output) -> Result {
     // The front-end checks a client's own UNWATCH, and sends one itself for DISCARD.
     if let Some(rights) = cx.caller.rights.filter(|rights| rights.acl.is_none() || spec.name != "unwatch") {
-        spec.authorise(rights, args)?;
+        match cx.at.has(Feature::SentinelListeners) {
+            true => spec.authorise_listener(rights, args)?,
+            false => spec.authorise(rights, args)?,
+        }
     }
     if spec.has(flag::WRITE) && cx.state.is_fenced() {
         return Err(crate::fallback::READ_ONLY);

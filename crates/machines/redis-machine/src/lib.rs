@@ -53,6 +53,7 @@ pub mod reshard;
 mod rights;
 mod script_cache;
 mod script_reads;
+mod sentinel_rights;
 mod settings;
 mod slot;
 mod snapshot;

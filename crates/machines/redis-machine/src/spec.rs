@@ -228,7 +228,7 @@ impl Spec {
     /// `NOPERM`.
     pub fn authorise_client(&self, rights: &Rights, args: &[&[u8]]) -> Result {
         if !self.has(flag::ADMIN) || !matches!(self.name, "psync" | "sync" | "replconf") {
-            return self.authorise(rights, args);
+            return self.authorise_listener(rights, args);
         }
         let mut denied = rights.commands.iter().flat_map(|commands| &commands.denied);
         match &rights.acl {

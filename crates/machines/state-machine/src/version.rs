@@ -112,6 +112,10 @@ pub enum Feature {
     BufferedParts,
     /// A sweep packs the markers of finished transactions into shared rows of the database's table, which 0.8.0 cannot read.
     PackedMarkers,
+    /// A Redis user who may ask Sentinel for the master may subscribe to Sentinel's events.
+    SentinelListeners,
+    /// A keyspace's options name ports, which every member opens.
+    CatalogPorts,
 }
 
 /// Begins the command that raises a group's version. No machine's command begins with its first byte.
@@ -201,6 +205,8 @@ impl Feature {
             | Feature::EventualCounts
             | Feature::BufferedParts
             | Feature::PackedMarkers
+            | Feature::SentinelListeners
+            | Feature::CatalogPorts
             | Feature::CompactingImports
             | Feature::RememberedFallbacks
             | Feature::ZooKeeperForks

@@ -28,7 +28,7 @@ pub(crate) async fn run(session: &mut Session, args: &[&[u8]], out: &mut Output)
 async fn dispatch(session: &mut Session, args: &[&[u8]], out: &mut Output) -> Result {
     let spec = table().resolve(args)?;
     // The user's rights may have changed since the command was queued in a transaction.
-    session.login.grant.check(spec, args)?;
+    session.login.grant.check(spec, sentinel::port::checked_args(session, spec, args))?;
     let name = spec.name;
     if sentinel::port::run(session, name, args, out)? {
         return Ok(());

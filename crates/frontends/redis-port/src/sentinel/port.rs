@@ -2,11 +2,12 @@
 //!
 //! It gives no access to data or to the keyspace's channels, so it may be open to clients without a login, as Sentinels often are.
 
-use redis_machine::{Error, Output, Result, Spec};
+use redis_machine::{Error, Output, Result, Rights, Spec};
 
 use crate::commands::catalog;
 use crate::endpoints::Endpoint;
 use crate::hub::Hub;
+use crate::pipeline::is_subscription;
 use crate::session::Session;
 
 /// Follows the keyspace's name in `--listen`.
@@ -22,6 +23,15 @@ pub(crate) fn admit(spec: &Spec) -> Result {
     is_served(spec).then_some(()).ok_or_else(|| {
         Error::new(format_args!("unknown command '{}': this port is a Sentinel", spec.name.replace('|', " ")))
     })
+}
+
+/// The arguments for which the user needs rights. Every channel of this port is Sentinel's, so a subscription needs none for its names.
+#[inline]
+pub(crate) fn checked_args<'a>(session: &Session, spec: &Spec, args: &'a [&'a [u8]]) -> &'a [&'a [u8]] {
+    let is_for_events = session.sentinel.is_some()
+        && is_subscription(spec)
+        && session.login.rights().is_some_and(Rights::may_ask_for_master);
+    if is_for_events { &args[..1] } else { args }
 }
 
 fn is_served(spec: &Spec) -> bool {

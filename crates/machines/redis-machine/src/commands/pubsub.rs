@@ -1,6 +1,7 @@
 //! Publish and subscribe. Subscriptions are replicated, so counts cover the whole cluster.
 
 use bytes::Bytes;
+use state_machine::Feature;
 
 use crate::clients::Topic::{self, Channel, Pattern, ShardChannel};
 use crate::clients::size_of_names;
@@ -52,7 +53,12 @@ fn confirm(cx: &Context<'_>, command: &[u8], topic: Topic, name: Option<&[u8]>, 
 }
 
 fn subscribe(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output, topic: Topic) -> Result {
-    args[1..].iter().try_for_each(|name| check_channel(&cx.caller, Access::Read, topic, name))?;
+    let may_be_event = topic != ShardChannel && cx.at.has(Feature::SentinelListeners);
+    for name in &args[1..] {
+        if !(may_be_event && cx.caller.rights.is_some_and(|it| it.hears_event(name, topic == Pattern))) {
+            check_channel(&cx.caller, Access::Read, topic, name)?;
+        }
+    }
     if topic == Pattern {
         args[1..].iter().try_for_each(|pattern| Glob::check(pattern))?;
     }

@@ -1,9 +1,9 @@
 //! What a command does before and after the version that changed it.
 
-use redis_machine::{EventKind, Interpreter, ReadLimit};
+use redis_machine::{Acl, Batch, EventKind, Interpreter, ReadLimit, Rights};
 use state_machine::Version;
 
-use crate::replica::{Replica, batch, client, text};
+use crate::replica::{Replica, batch, client, lines, text};
 
 /// With a factor of 0, each use adds 1 to the frequency of 5 that a new key has.
 const HOT_KEY: &str =
@@ -121,6 +121,38 @@ fn a_blocked_group_read_fails_like_a_new_one_from_version_4_on() {
             assert!(text(reply).starts_with(expected), "{change} in version {version}: {}", text(reply));
         }
     }
+}
+
+#[test]
+fn whoever_may_ask_for_the_master_hears_sentinels_events_from_version_8_on() {
+    let with_rules = |rules: &'static str| {
+        let (mut rights, mut acl) = (Rights::default(), Acl::default());
+        rules.split(' ').for_each(|rule| acl.add_rule(&rule.into()));
+        rights.acl = Some(acl);
+        rights
+    };
+    let is_allowed = |version, rights: &Rights, command| {
+        let batch = Batch { rights: Some(rights.clone()), ..lines(client(1, 1), command) };
+        !Replica::at(Version(version)).run_batch(batch).contains("NOPERM")
+    };
+    let events = ["subscribe +switch-master -sdown", "psubscribe switch-master [-+]sdown +slave"];
+    let others = [
+        "subscribe +sdown news",
+        "subscribe +4930123",
+        "subscribe [-+]sdown",
+        "psubscribe *",
+        "psubscribe +*",
+        "ssubscribe +sdown",
+        "publish +switch-master forged",
+    ];
+    for rights in [Rights::default(), with_rules("+@all &own"), with_rules("-@all +sentinel")] {
+        for command in events {
+            assert!(is_allowed(8, &rights, command) && !is_allowed(7, &rights, command), "{command}");
+        }
+        others.into_iter().for_each(|command| assert!(!is_allowed(8, &rights, command), "{command}"));
+    }
+    assert!(is_allowed(8, &with_rules("+@all &own"), "subscribe own +sdown"));
+    assert!(!is_allowed(8, &with_rules("+@all -sentinel"), events[0]));
 }
 
 fn frequency_after(version: Version, commands: &str) -> String {
