@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_machine::Revision;
 use service_kit::{ApiError, Feature, cluster_time};
 use sim_hooks::planted;
 use transaction_contract::marker_pack;
@@ -14,6 +15,7 @@ use transaction_contract::xid::{TransactionId, Xid};
 use transaction_recovery::End;
 
 use crate::record::{BranchState, Record};
+use crate::resource::Resource;
 use crate::term::{Known, Term};
 use crate::{finished, rows, transaction, twins};
 
@@ -26,16 +28,23 @@ pub const END_POLL: Duration = Duration::from_millis(20);
 pub struct Records {
     pub term: Arc<Term>,
     pub target: Target,
+    /// Of the resource that is being audited. Its name may pass to another database meanwhile.
+    pub registration: Option<Revision>,
 }
 
 impl Records {
     fn committed(&self, since: End) -> Result<Vec<InDoubt>, ApiError> {
         let Target::Resource(name) = &self.target else { return Ok(Vec::new()) };
+        let row = self.term.participants.row(name)?;
+        let resource: Resource = rows::decode(&row)?;
         // Before that, the name may have stood for another database.
-        let registered = self.term.participants.row(name)?.create_revision.cast_unsigned();
-        let since = End { position: since.position.max(registered), ..since };
+        let since = End { position: since.position.max(row.create_revision.cast_unsigned()), ..since };
         let mut branches = Vec::new();
         let mut take = |record: &Record| {
+            // A transaction that was open at the registration ends after it, but has its branch in the earlier database.
+            if resource.is_newer_than(record.attempt) {
+                return;
+            }
             if record.attempt.origin == self.origin() && record.orphan_of.is_none() && !record.is_heuristic()
             {
                 let all = record.branches.iter().enumerate();
@@ -54,6 +63,10 @@ impl Records {
                 "the audit of {} is incomplete: {unreadable} rows of finished transactions are unreadable",
                 self.target
             );
+        }
+        // Checked last, so that no branch in the name's next database can be among these.
+        if self.term.participants.registration(&self.target)? != self.registration {
+            return Err(ApiError::unavailable(format_args!("{} was removed during its audit", self.target)));
         }
         Ok(branches)
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use etcd_machine::KeyValue;
+use etcd_machine::{KeyValue, Revision};
 use service_kit::{ApiError, Host, Identity, Store, ops};
 use transaction_contract::operation::Target;
 use transaction_contract::participant::{BranchError, ErrorKind, Participant};
@@ -24,7 +24,7 @@ pub struct Participants {
 /// A resource as of one revision of its row.
 #[derive(Clone)]
 struct Opened {
-    revision: etcd_machine::Revision,
+    revision: Revision,
     resource: Arc<Resource>,
     participant: Arc<dyn Participant>,
 }
@@ -83,6 +83,14 @@ impl Participants {
                 "there is no resource {name}; `althing resource list` shows them"
             ))
         })
+    }
+
+    /// The revision at which a resource was registered, which tells it from others that have had its name. `None` for a keyspace.
+    pub fn registration(&self, target: &Target) -> Result<Option<Revision>, ApiError> {
+        match target {
+            Target::Resource(name) => Ok(Some(self.row(name)?.create_revision)),
+            Target::Keyspace(_) | Target::Outbox => Ok(None),
+        }
     }
 
     fn open_resource(&self, name: &str) -> Result<Opened, ApiError> {

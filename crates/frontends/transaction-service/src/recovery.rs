@@ -71,6 +71,7 @@ async fn scan_and_report(term: Arc<Term>, target: Target) {
 }
 
 async fn scan(term: &Arc<Term>, target: &Target) -> Result<(), BranchError> {
+    let registration = term.participants.registration(target).map_err(BranchError::unavailable)?;
     let participant = term.participants.find(target)?;
     let listed = participant.prepared().await?;
     // A lost history can have had this leader's epoch, so even a branch that looks like its own needs a look first.
@@ -86,7 +87,8 @@ async fn scan(term: &Arc<Term>, target: &Target) -> Result<(), BranchError> {
     if let Some(scan) = term.scans().get_mut(target) {
         scan.has_listed = true;
     }
-    let cleaned = participant.clean_up(&Records { term: term.clone(), target: target.clone() }).await;
+    let cleaned =
+        participant.clean_up(&Records { term: term.clone(), target: target.clone(), registration }).await;
     cleaned.and(overdue::end_sessions(term, target, &*participant).await)
 }
 

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Host, Identity};
 use transaction_contract::address::{Address, Kind, SslMode};
 use transaction_contract::participant::{BranchError, ErrorKind, Participant};
+use transaction_contract::xid::Attempt;
 use transaction_sql::{Endpoint, Mysql, Postgres, Settings};
 
 use crate::grants;
@@ -37,6 +38,9 @@ pub struct Resource {
     /// Whether it is PostgreSQL, and had a usable marker table when it was registered.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_markers: bool,
+    /// Earlier attempts began before it was registered, when its name may have stood for another database. 0.8.0 did not store it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_attempt: Option<Attempt>,
 }
 
 impl Resource {
@@ -55,6 +59,7 @@ impl Resource {
         self.roles.extend(old.roles);
         self.bound = old.bound;
         self.settings = old.settings;
+        self.first_attempt = old.first_attempt;
         if self.ca.is_none() && self.address().is_ok_and(|address| address.lacks_ssl_mode()) {
             self.ca = old.ca;
         }
@@ -63,6 +68,11 @@ impl Resource {
         {
             self.client_certificate = old.client_certificate;
         }
+    }
+
+    /// Whether it was registered after `attempt` began. An attempt of another origin is from a later history, or is not audited at all.
+    pub fn is_newer_than(&self, attempt: Attempt) -> bool {
+        self.first_attempt.is_some_and(|first| first.origin == attempt.origin && attempt < first)
     }
 
     /// Opens no connection yet.

@@ -298,3 +298,17 @@ def test_a_name_that_moves_to_another_database_reports_no_lost_commit(add_other:
         table = "althing.branches" if db is PG else "althing_branches"
         until(lambda: not db.query(f"SELECT 1 FROM {table} WHERE xid LIKE %s", f"althing-%:{last}"))  # noqa: B023
     assert [it for it in ids if api(f"transactions/{it}")["heuristic"]] == []
+
+
+def test_a_transaction_that_outlasts_its_resource_is_not_missed_in_the_next_database(add_other: Add) -> None:
+    add_other(PG.url)
+    table, path = PG.table("v int"), f"transactions/{api('transactions/begin', {'timeout_ms': 120_000})['id']}"
+    api(f"{path}/operations", {"operations": [other(PG, f"INSERT INTO {table} VALUES (1)"), SECOND_BRANCH]})
+    cli("resource", "remove", "other", "--force")
+    add_other(MARIA.url)
+    assert api(f"{path}/commit", {})["state"] == "committed"
+    # New connections are audited again, before the sweep that removes the next marker.
+    add_other(MARIA.url)
+    last = api("transactions", {"operations": [other(MARIA, "SELECT 1")]})["id"]
+    until(lambda: not MARIA.query("SELECT 1 FROM althing_branches WHERE xid LIKE %s", f"althing-%:{last}"))
+    assert not api(path)["heuristic"]

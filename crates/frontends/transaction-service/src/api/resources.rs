@@ -96,6 +96,7 @@ pub async fn add(term: &Arc<Term>, identity: &Identity, call: &Call) -> Result<R
         resource.inherit(rows::decode(old)?);
     } else {
         term.store.admit(rows::RESOURCES.as_bytes(), b"")?;
+        resource.first_attempt = Some(term.next_attempt());
     }
     configure(&mut resource, settings.unwrap_or_default())?;
     let participant = resource.participant(&term.host).map_err(unusable)?;
@@ -185,9 +186,7 @@ pub async fn remove(term: &Term, identity: &Identity, name: &str, call: &Call) -
     identity.require(&[Need::Root])?;
     let row = term.participants.row(name)?;
     let target = Target::Resource(name.to_owned());
-    if call.flag("force")? {
-        await_ends(term, &target).await;
-    } else {
+    if !call.flag("force")? {
         check_unused(term, &target).await.map_err(|reason| {
             ApiError::conflict(format_args!("cannot remove resource {name} without force: {reason}"))
         })?;
@@ -225,20 +224,6 @@ pub async fn set_role(
     grants::remove_markers(&term.host, name, &unbound).await;
     tracing::info!(target: "audit", user = identity.name(), resource = name, role, is_granted, "resource right changed");
     Ok(Reply::ok(&view(term, name, &resource)?))
-}
-
-/// Waits for the ends that are being written. The name may next stand for another database, whose audit covers every transaction that
-/// ends after its registration, and would report these commits as lost.
-async fn await_ends(term: &Term, target: &Target) {
-    let is_ending = |live: &Arc<Live>| {
-        let record = live.record();
-        let uses_it = record.branches.iter().any(|branch| branch.target == *target);
-        uses_it && record.is_finished() && !record.needs_operator()
-    };
-    let ending = Vec::from_iter(term.open_transactions().into_iter().filter(is_ending));
-    while ending.iter().any(|live| term.is_open(live) && is_ending(live)) {
-        tokio::time::sleep(END_POLL).await;
-    }
 }
 
 /// Recovery looks only at registered resources, so a branch in a removed one would stay prepared.
