@@ -65,18 +65,23 @@ impl ServeArgs {
         Ok(())
     }
 
-    /// Warns about client flags, which `serve` accepts and ignores. Only `--join` uses the credentials.
-    pub fn warn(&self, settings: &Settings) {
+    /// Looks at the client flags, which `serve` accepts because they are global. Only `--join` uses the credentials.
+    ///
+    /// # Errors
+    /// A client's TLS flag was taken for the server's, which would leave the server in plain text.
+    pub fn check_client_flags(&self, settings: &Settings) -> Result<(), Failure> {
         let joins = !settings.text("join").is_empty();
         for name in self.client_flags.iter().filter(|name| !joins || !LOGIN_FLAGS.contains(&name.as_str())) {
-            settings.warn(match CLIENT_TLS_FLAGS.iter().find(|(flag, _)| flag == name) {
-                Some((_, instead)) => format!(
-                    "--{name} is for client commands and does not secure a server: \
-                     use --{instead}, with https:// in --listen-client-urls"
-                ),
-                None => format!("--{name} has no effect: it is for client commands"),
-            });
+            if let Some((_, instead)) = CLIENT_TLS_FLAGS.iter().find(|(flag, _)| flag == name) {
+                return Err(Failure::new(format_args!(
+                    "--{name} is for client commands and does not secure a server"
+                ))
+                .next(format_args!("remove it, or use --{instead} with https:// in --listen-client-urls"))
+                .exit_code(EXIT_USAGE));
+            }
+            settings.warn(format!("--{name} has no effect: it is for client commands"));
         }
+        Ok(())
     }
 }
 
@@ -233,14 +238,11 @@ mod tests {
     fn client_flags_are_not_dropped_in_silence() {
         for line in ["althing serve --cert c", "althing --cert c serve"] {
             let (args, settings) = (parse(line), Settings::default());
-            args.check().unwrap();
-            args.warn(&settings);
-            let warning = settings.warnings().concat();
-            assert!(warning.starts_with("--cert is") && warning.contains("--cert-file"), "{warning}");
+            let refusal = args.check_client_flags(&settings).unwrap_err().to_string();
+            assert!(refusal.contains("--cert is for client commands"), "{refusal}");
         }
         let (args, settings) = (parse("althing serve --user a:b"), Settings::default());
-        args.check().unwrap();
-        args.warn(&settings);
+        args.check_client_flags(&settings).unwrap();
         assert_eq!(settings.warnings(), ["--user has no effect: it is for client commands"]);
     }
 

@@ -20,7 +20,7 @@ pub fn run(args: &ServeArgs, host: Host) -> Outcome {
     }
     args.check()?;
     let settings = Settings::gather(&args.given, args.config_file.as_deref(), settings::environment()?)?;
-    args.warn(&settings);
+    args.check_client_flags(&settings)?;
     if args.only_checks {
         return member_process::check(settings);
     }
