@@ -1,7 +1,6 @@
 //! Saves one keyspace or all.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use client::{Cause, Client};
 use destination::{Source, file_name};
@@ -9,15 +8,11 @@ use encryption::Keyring;
 use futures_util::future::LocalBoxFuture;
 use keyspaces::DEFAULT;
 use report::failure::{Failure, Outcome};
-use report::output;
 
 use crate::file::{parent, replace, unwritable};
 use crate::format::Formats;
 use crate::source::{self, Cluster};
 use crate::{bundle, directory};
-
-/// For a question whose answer only adds a warning.
-const HINT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Saves every keyspace of a running cluster to one file.
 ///
@@ -126,7 +121,7 @@ pub fn save_from<'a>(
         let mut entry =
             entry.ok_or_else(|| Failure::new(format_args!("keyspace {name:?} does not exist")))?;
         let export = from.export(&entry).await?;
-        entry.gaps = export.as_ref().map(|export| export.gaps.clone()).unwrap_or_default();
+        entry.gaps.extend(export.iter().flat_map(|export| export.gaps.clone()));
         let path = sparing_older(path, &entry.gaps);
         source::save(formats, client, &entry, export, &path, keys).await?.report(
             client,
@@ -156,7 +151,6 @@ pub fn save<'a>(
             return save_from(formats, client, &cluster, path, keys).await;
         }
         let file = formats.of_keyspace(client).await?.save(client, path, keys).await?;
-        warn_without_quorum(client).await;
         file.report(client, &path.display().to_string(), None)
     })
 }
@@ -195,32 +189,21 @@ fn sparing_older(path: &Path, gaps: &[String]) -> PathBuf {
     path
 }
 
-/// `None` if the keyspace is saved by its model's own API. For `default` that is etcd's, as with `etcdctl`, unless the login needs a
-/// quorum that is gone.
+/// `None` if the keyspace is saved by its model's own API. For `default` that is etcd's, as with `etcdctl`, unless a quorum is gone:
+/// etcd's API would then give an old state without saying so, and its login may need the quorum.
 async fn exporting_cluster(client: &Client) -> Result<Option<Cluster>, Failure> {
     if client.keyspace().is_some_and(|name| name != DEFAULT) {
         return Cluster::find(client).await;
     }
     match client.live_channel().await {
-        Ok(_) => Ok(None),
+        Ok(_) => match Cluster::find(client).await {
+            Ok(found) => Ok(found.filter(|cluster| cluster.has_seen_gaps)),
+            // etcd, and a port or a proxy that serves only gRPC, list no keyspaces.
+            Err(_) => Ok(None),
+        },
         Err(error) if error.cause == Cause::Unavailable => {
             Cluster::find(client).await?.map(Some).ok_or_else(|| error.into())
         }
         Err(error) => Err(error.into()),
-    }
-}
-
-/// For a file of `default` that etcd's API has given.
-async fn warn_without_quorum(client: &Client) {
-    let cluster = match tokio::time::timeout(HINT_TIMEOUT, Cluster::open(client)).await {
-        Ok(Ok(cluster)) => cluster,
-        // etcd lists no keyspaces.
-        Ok(Err(_)) => return,
-        Err(_) => {
-            return output::warning("the member has not said whether it has a quorum");
-        }
-    };
-    if !cluster.manifest().gaps().is_empty() {
-        output::warning("this file may lack writes: the member has no quorum, or a restore is unfinished");
     }
 }

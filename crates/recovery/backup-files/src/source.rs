@@ -29,6 +29,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Cluster {
     member: Client,
     manifest: Manifest,
+    /// Whether an endpoint that was asked has no quorum, or is being restored.
+    pub(crate) has_seen_gaps: bool,
 }
 
 impl Cluster {
@@ -39,9 +41,11 @@ impl Cluster {
             let member = member.without_login().with_timeout(LIST_TIMEOUT);
             match member.api_get::<Manifest>(EXPORT_PATH).await {
                 Ok(manifest) if manifest.gaps().is_empty() => {
-                    return Ok(Some(Cluster { member, manifest }));
+                    return Ok(Some(Cluster { member, manifest, has_seen_gaps: survivor.is_some() }));
                 }
-                Ok(manifest) => survivor = survivor.or(Some(Cluster { member, manifest })),
+                Ok(manifest) => {
+                    survivor = survivor.or(Some(Cluster { member, manifest, has_seen_gaps: true }))
+                }
                 Err(ApiFailure::Refused { status: StatusCode::NOT_FOUND, .. }) => return Ok(None),
                 Err(refusal @ ApiFailure::Refused { .. }) => return Err(refusal.into()),
                 Err(ApiFailure::Unserved(error)) if error.cause > Cause::Unreachable => {

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use tempfile::TempDir;
 
-use crate::process::{Server, failure_of, run, stdout_of, text};
+use crate::process::{Server, failure_of, plan, run, stdout_of, text};
 
 const PARTIAL: Option<i32> = Some(3);
 
@@ -89,6 +89,23 @@ fn a_snapshot_by_etcds_api_names_the_keyspaces_that_it_lacks() {
         assert!(output.status.code() == PARTIAL && said.contains("keyspace orders"), "{command}: {said}");
     }
     assert_eq!(target.client(&["get", "colour"]), "green\n");
+}
+
+#[test]
+fn a_file_of_default_without_a_quorum_is_partial_and_spares_the_older_one() {
+    let scratch = tempfile::tempdir().unwrap();
+    let file = path(&scratch, "default.db");
+    let mut cluster = plan(3).started().unwrap();
+    let save = format!("snapshot save {file} --keyspace default");
+    cluster.admin().run(&save).unwrap();
+    let whole = fs::read(&file).unwrap();
+    cluster.althing(0).run("put colour green").unwrap();
+    cluster.kill(&[1, 2]).unwrap();
+
+    let output = cluster.althing(0).command(&save).output().unwrap();
+    assert_eq!(output.status.code(), PARTIAL, "{}", text(&output.stderr));
+    assert!(fs::read(&file).unwrap() == whole);
+    stdout_of(&["snapshot", "status", &format!("{file}.partial")]);
 }
 
 #[test]
