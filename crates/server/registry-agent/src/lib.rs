@@ -87,9 +87,6 @@ pub async fn run(
     config.machine.check_files()?;
     let ports = LocalPorts::bind(config).await?;
     let data_dir = open_data_dir(config)?;
-    // Without a data directory, only the catalog has its registrations.
-    let config =
-        &Config { leaves_on_terminate: config.leaves_on_terminate && data_dir.is_some(), ..config.clone() };
     let gossip = start_gossip(config).await?;
     let members = Arc::new(Members::new(gossip.clone()));
     let (mut tasks, joined) = (Tasks::default(), tokio::sync::Notify::new());
@@ -142,25 +139,17 @@ async fn announce_results(config: &Config, gossip: &Gossip, registry: &Registry)
     }
 }
 
-/// Earlier releases needed no directory, so a default one that cannot be used does not stop the agent.
-fn open_data_dir(config: &Config) -> Result<Option<DataDir>, Failure> {
+fn open_data_dir(config: &Config) -> Result<DataDir, Failure> {
     let path = config.data_dir.clone().unwrap_or_else(|| format!("{}.agent", config.machine.name).into());
-    let error = match os::watched(&path, DataDir::open) {
-        Ok(opened) => return Ok(Some(opened)),
-        Err(error) => error,
-    };
-    let problem = format!("cannot use the data directory {}: {error}", path.display());
-    if error.kind() == io::ErrorKind::InvalidData {
-        return Err(Failure::new(problem)
-            .next("remove that file; the agent then takes its services from the catalog"));
-    }
-    if config.data_dir.is_some() {
-        return Err(Failure::new(problem).next("--data-dir with a writable directory of this agent's own"));
-    }
-    tracing::warn!(
-        "{problem}; without --data-dir, a restart loses the changes that have not reached the members"
-    );
-    Ok(None)
+    os::watched(&path, DataDir::open).map_err(|error| {
+        let advice = match error.kind() {
+            io::ErrorKind::InvalidData => {
+                "remove that file; the agent then takes its services from the catalog"
+            }
+            _ => "--data-dir with a writable directory of this agent's own",
+        };
+        Failure::new(format_args!("cannot use the data directory {}: {error}", path.display())).next(advice)
+    })
 }
 
 fn metadata(config: &Config, is_starting: bool) -> bytes::Bytes {
@@ -198,12 +187,12 @@ async fn start_gossip(config: &Config) -> Result<Gossip, Failure> {
 async fn start_registry(
     config: &Config,
     members: &Arc<Members>,
-    data_dir: Option<DataDir>,
+    data_dir: DataDir,
     tasks: &Tasks,
 ) -> Result<Arc<Registry>, Failure> {
     let settings = AgentSettings {
         node: config.machine.node(config.advertised.ip()),
-        data_dir,
+        data_dir: Some(data_dir),
         read_definitions: config.machine.reader(),
         client: members.clone(),
         has_login: config.has_login,
