@@ -18,7 +18,7 @@ use crate::health::AwaitedKeyspace;
 /// Between two attempts to create a keyspace that a built-in service needs.
 const CREATE_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// After failing for this long to create a keyspace, the member is ready without it.
+/// After the cluster has refused a keyspace for this long, as a mirror does, the member is ready without it.
 const AWAITED_MAX: Duration = Duration::from_secs(5);
 
 /// How long clients may wait in the accept queue while the member does not know the port's protocol.
@@ -88,7 +88,7 @@ impl Handler for Closer {
     }
 }
 
-fn start(context: &Context, model: &str, port: &BoundPort) -> Result<Tasks, Failure> {
+pub(crate) fn start(context: &Context, model: &str, port: &BoundPort) -> Result<Tasks, Failure> {
     let unknown = || Failure::new(format_args!("no front-end serves the model {model} of {}", port.name));
     let mut tasks = Tasks::within(context.host.shutdown().lifecycle());
     (context.frontend(model).ok_or_else(unknown)?.serve_port)(
@@ -118,10 +118,20 @@ pub async fn create_needed(context: Context, name: &str, model: &str, awaited: A
             KeyspaceError::OtherModel { .. } => note_unserved(&context, name, &error),
             _ => tracing::warn!("--listen is waiting for the keyspace {name:?}: {error}"),
         }
+        if started.elapsed() > AWAITED_MAX && !waits_for_member(&context, name, &error) {
+            drop(awaited.take());
+        }
         logged = Some(error);
-        awaited.take_if(|_| started.elapsed() > AWAITED_MAX);
         tokio::time::sleep(CREATE_AGAIN_AFTER).await;
     }
     context.health.set_unserved(name, None);
     context.health.note_needed(name);
+}
+
+/// Whether the keyspace lacks only a member's part in its creation. Its port has never served then, so "ready" would be untrue.
+fn waits_for_member(context: &Context, name: &str, error: &KeyspaceError) -> bool {
+    match context.keyspaces.catalog().keyspace(name) {
+        Some(keyspace) => !keyspace.is_ready(),
+        None => matches!(error, KeyspaceError::Unreachable(_)) && !context.keyspaces.is_read_only(),
+    }
 }

@@ -263,6 +263,41 @@ fn a_file_that_hangs_at_the_start_is_named() {
 }
 
 #[test]
+fn an_agent_that_cannot_save_its_registrations_does_not_start() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("app1.agent"), "a file has the default directory's name").unwrap();
+    let ports = ["http", "dns", "gossip"].map(|name| format!("{name}=127.0.0.1:{}", free_port())).join(",");
+    let seed = format!("127.0.0.1:{}", free_port());
+    let mut agent = althing(&["agent", "--name=app1", "--join", &seed, "--listen", &ports]);
+    let output = agent.current_dir(dir.path()).output().unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && said.contains("cannot use the data directory app1.agent"), "{said}");
+}
+
+#[test]
+fn a_member_is_not_ready_while_the_keyspace_of_its_port_waits_for_another_member() {
+    let mut cluster = plan(3).started().unwrap();
+    cluster.kill(&[0, 2]).unwrap();
+    let mut cluster = cluster.with_ports(&["redis"]).unwrap();
+    cluster.restart(&[0]).unwrap();
+    let client_port = cluster.nodes[0].address("default");
+    let is_ready = || cluster::http::get(client_port, "/readyz").map(|page| page.ends_with("\r\n\r\nok\n"));
+    until("the log names the wait", || {
+        Ok(cluster.nodes[0].log_since_start().contains("--listen is waiting"))
+    })
+    .unwrap();
+
+    // Well beyond the time after which a member goes on without a keyspace that the cluster refuses.
+    let limit = std::time::Duration::from_secs(10);
+    let became_ready = cluster::wait::within(limit, "not ready", || Ok(is_ready().ok().filter(|it| *it)));
+    assert!(became_ready.is_err());
+
+    cluster.restart(&[2]).unwrap();
+    until("it is ready", || Ok(is_ready().unwrap_or(false))).unwrap();
+    eventually(|| cluster.redis("redis", 0)?.expect("set cart milk", "OK")).unwrap();
+}
+
+#[test]
 fn a_service_without_a_healthy_instance_names_its_dead_agent() {
     let cluster = plan(1).started().unwrap();
     let port = cluster.nodes[0].client_port;
