@@ -7,7 +7,8 @@
 //!
 //! A round costs every member a message and a sync, however small it is. Clients that write in a loop would split into two groups that
 //! take turns, so that each write waits for two commits. So a round also waits for the clients of the last one, but only while they are
-//! known to return at once ([`returns`]), and less often each time that it has waited in vain.
+//! known to return together ([`returns`]), and less often each time that it has waited in vain. They need not return at once: a program
+//! that sends a burst of writes, awaits them all and then computes would otherwise pay two rounds for each burst.
 //!
 //! Invariants:
 //!   LoneWriteNeverWaits  the writes of a sole client, who awaits each answer, are due when they arrive
@@ -89,6 +90,9 @@ impl RoundRule {
     /// A write that stands for this many requests joins the open round.
     #[inline]
     pub fn add(&mut self, now: Time, requests: usize, bytes: usize) {
+        if self.is_empty() && !self.is_in_flight() {
+            self.returns.handle_first_return(now);
+        }
         let open =
             self.open.get_or_insert(Open { since: now, requests: 0, bytes: 0, has_missed_client: false });
         open.requests += requests;
@@ -101,7 +105,7 @@ impl RoundRule {
     pub fn handle_answered(&mut self, now: Time, round: ClosedRound, requests: usize) {
         let took = now.since(round.closed_at);
         let allowance = took + took * round.requests.min(REQUESTS_MAX) as u32 / RETURNS_PER_COMMIT;
-        self.returns.expect(round.number, requests, now + allowance.min(STAGE_MAX));
+        self.returns.expect(now, round.number, requests, allowance.min(STAGE_MAX));
         let Some(unanswered) = self.unanswered.as_mut().filter(|_| round.number == self.last.number) else {
             return;
         };

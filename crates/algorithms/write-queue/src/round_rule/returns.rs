@@ -1,11 +1,12 @@
-//! Learns whether clients write again as soon as they are answered.
+//! Learns whether the clients that are answered write again together.
 //!
-//! Each answer is matched with one later write, which must come in time. Looping clients match nearly all of their answers. Clients that
-//! arrive at random leave many unmatched, unless they are so many that every round is large.
+//! Each answer is matched with one later write, which must come in time. If the log has fallen idle, that time counts from the first
+//! write that follows. Looping clients and repeated bursts match nearly all of their answers.
 //!
 //! It matches answers and not connections, because gRPC and pools put many clients on one connection.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use types::Time;
 
@@ -18,6 +19,9 @@ const SCORE_ON: usize = 64;
 /// Looping clients of which a few are late are still awaited.
 const SCORE_MAX: usize = 256;
 
+/// After a longer pause, a write is no sign that the clients of the last burst are coming too.
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+
 #[derive(Debug, Default)]
 pub(super) struct Returns {
     /// The answers without a match, oldest first.
@@ -25,6 +29,8 @@ pub(super) struct Returns {
     /// The sum of their counts.
     expected: usize,
     score: usize,
+    /// How long the clients of the latest answers may take.
+    allowance: Duration,
 }
 
 #[derive(Debug)]
@@ -32,10 +38,12 @@ struct Answers {
     round: u64,
     count: usize,
     deadline: Time,
+    /// Whether the deadline counts from a first return. It moves only once, or a client that has left would be expected for ever.
+    is_renewed: bool,
 }
 
 impl Returns {
-    /// Whether the clients that are answered next can be expected back at once.
+    /// Whether the clients that are answered next can be expected back together.
     #[inline]
     pub(super) fn are_prompt(&self) -> bool {
         self.score >= SCORE_ON
@@ -53,12 +61,22 @@ impl Returns {
         self.unmatched.back().map_or(Time(0), |answers| answers.deadline)
     }
 
-    /// Expects `count` clients of `round` back by `deadline`.
-    pub(super) fn expect(&mut self, round: u64, count: usize, deadline: Time) {
+    /// Expects `count` clients of `round` back within `allowance`.
+    pub(super) fn expect(&mut self, now: Time, round: u64, count: usize, allowance: Duration) {
         self.expected += count;
-        match self.unmatched.back_mut().filter(|answers| answers.round == round) {
-            Some(answers) => *answers = Answers { round, count: answers.count + count, deadline },
-            None => self.unmatched.push_back(Answers { round, count, deadline }),
+        self.allowance = allowance;
+        let earlier = self.unmatched.pop_back_if(|answers| answers.round == round);
+        let count = count + earlier.map_or(0, |answers| answers.count);
+        self.unmatched.push_back(Answers { round, count, deadline: now + allowance, is_renewed: false });
+    }
+
+    /// A write has found the log idle, so the time of the expected clients begins again.
+    #[inline]
+    pub(super) fn handle_first_return(&mut self, now: Time) {
+        let can_wait = |answers: &&mut Answers| !answers.is_renewed && now <= answers.deadline + PAUSE_MAX;
+        for answers in self.unmatched.iter_mut().rev().take_while(can_wait) {
+            answers.deadline = now + self.allowance;
+            answers.is_renewed = true;
         }
     }
 

@@ -14,6 +14,8 @@ const SEEDS: u64 = 10;
 struct Load {
     /// Each writes again when it is answered. One thread serves them in turn, which takes 25 µs for each.
     looping_clients: u64,
+    /// If not 0, one program owns the looping clients. It awaits all their answers, and sends the next burst after this pause.
+    burst_pause_us: u64,
     /// The time between two other writes; 0 if there are none.
     random_gap_us: u64,
     commit_us: u64,
@@ -23,7 +25,8 @@ struct Load {
     lost_ppm: u32,
 }
 
-const QUIET: Load = Load { looping_clients: 0, random_gap_us: 0, commit_us: 400, shards: 1, lost_ppm: 0 };
+const QUIET: Load =
+    Load { looping_clients: 0, burst_pause_us: 0, random_gap_us: 0, commit_us: 400, shards: 1, lost_ppm: 0 };
 
 #[derive(Debug, Default)]
 struct Figures {
@@ -55,6 +58,8 @@ struct Run {
     events_made: u64,
     waiting: Vec<Write>,
     answered_at: Time,
+    /// The looping clients that have their answer, and have not been sent on.
+    resting_clients: u64,
     /// When the clients' thread is free.
     served_until: Time,
     figures: Figures,
@@ -91,6 +96,35 @@ fn looping_clients_come_to_share_each_round() {
 }
 
 #[test]
+fn repeated_bursts_come_to_take_one_round_each() {
+    for seed in 0..SEEDS {
+        for looping_clients in [2, 4, 8, 12] {
+            for burst_pause_us in [300, 2_000, 50_000] {
+                let load = Load { looping_clients, burst_pause_us, ..QUIET };
+                let Figures { writes, rounds, .. } = run(seed, load);
+                let is_shared = 100 * writes >= 90 * rounds * looping_clients as usize;
+                assert!(is_shared, "seed {seed}: {writes} writes in {rounds} rounds: {load:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_write_that_comes_long_after_the_last_burst_does_not_wait() {
+    for (pause, is_due) in [(micros(50_000), false), (micros(200_000), true)] {
+        let (mut rule, mut now) = (RoundRule::default(), START);
+        for _ in 0..20 {
+            rule.add(now, 8, 100);
+            let round = rule.close(now);
+            rule.handle_answered(now + micros(400), round, 8);
+            now = now + micros(5_000);
+        }
+        rule.add(now + pause, 1, 100);
+        assert_eq!(rule.is_due(now + pause), is_due, "{pause:?}");
+    }
+}
+
+#[test]
 fn occasional_writers_do_not_split_the_looping_clients() {
     for seed in 0..SEEDS {
         let load = Load { looping_clients: 50, random_gap_us: 5_000, commit_us: 600, ..QUIET };
@@ -102,7 +136,9 @@ fn occasional_writers_do_not_split_the_looping_clients() {
 #[test]
 fn writes_that_arrive_at_random_seldom_wait_for_clients() {
     for seed in 0..SEEDS {
-        for (random_gap_us, percent_max) in [(1_000, 1), (500, 1), (200, 5), (50, 10)] {
+        for (random_gap_us, percent_max) in
+            [(20_000, 1), (3_000, 1), (1_000, 1), (500, 1), (200, 5), (50, 10)]
+        {
             let figures = run(seed, Load { random_gap_us, ..QUIET });
             let is_seldom = 100 * figures.held_for_clients <= percent_max * figures.writes;
             assert!(is_seldom, "seed {seed}, a write every {random_gap_us} µs: {figures:?}");
@@ -125,6 +161,7 @@ fn no_write_waits_beyond_the_limit_whatever_is_lost() {
         let mut rng = Rng::new(seed);
         let load = Load {
             looping_clients: rng.below(400),
+            burst_pause_us: rng.below(2) * rng.below(20_000),
             random_gap_us: rng.between(20, 20_000),
             commit_us: rng.between(20, 20_000),
             shards: rng.between(1, 16) as usize,
@@ -181,6 +218,7 @@ fn run(seed: u64, load: Load) -> Figures {
         events_made: 0,
         waiting: Vec::new(),
         answered_at: START,
+        resting_clients: 0,
         served_until: START,
         figures: Figures::default(),
     };
@@ -228,9 +266,13 @@ impl Run {
             Event::Answer(round, writes) => {
                 self.rule.handle_answered(now, round, writes.len());
                 self.answered_at = now;
-                for _ in writes.iter().filter(|write| write.is_looping) {
-                    self.served_until =
-                        self.served_until.max(now + micros(50)) + micros(self.rng.between(12, 37));
+                self.resting_clients += writes.iter().filter(|write| write.is_looping).count() as u64;
+                if self.load.burst_pause_us > 0 && self.resting_clients < self.load.looping_clients {
+                    return;
+                }
+                let ready_at = now + micros(50 + self.load.burst_pause_us);
+                for _ in 0..std::mem::take(&mut self.resting_clients) {
+                    self.served_until = self.served_until.max(ready_at) + micros(self.rng.between(12, 37));
                     self.schedule(self.served_until, Event::Arrival { is_looping: true });
                 }
             }
