@@ -77,8 +77,8 @@ pub use machine::Machine;
 pub use number::parse_i64;
 pub use output::Output;
 pub use rdb::{
-    Comparison, Difference, DumpedKey, Export, FollowerSnapshot, Import, Part, RdbDialect, RdbError, RdbFile,
-    RdbKey, RdbTrailer, Setting,
+    Comparison, Difference, DumpedKey, Export, FollowerSnapshot, Import, Part, Parts, PartsWriter,
+    RdbDialect, RdbError, RdbFile, RdbKey, RdbTrailer, Setting,
 };
 pub use reader::direct::{DirectRead, Lookups};
 pub use reader::large_values::{LargeValue, LargeValues};

@@ -35,6 +35,9 @@ const EXPIRIES_PER_TICK: usize = 2_000;
 /// Takes about a millisecond.
 const PRUNED_ROWS_PER_STEP: usize = 400;
 
+/// An import counts as running for this long after its last entry, so that a tick between two of its entries does not end it.
+const IMPORT_PAUSE_MS: u64 = 2_000;
+
 /// One replica of a Redis keyspace, or of one of its shards.
 #[derive(Debug, Default)]
 pub struct Machine {
@@ -46,6 +49,8 @@ pub struct Machine {
     unsharing: Unsharing,
     /// The state's version, if this batch has set it.
     batch_version: Option<Version>,
+    /// The time of the last entry of an import that is running.
+    imported_at_ms: Option<i64>,
 }
 
 impl Machine {
@@ -57,6 +62,11 @@ impl Machine {
     /// Its reader, without the cost of a clone.
     pub fn as_reader(&self) -> &Reader {
         &self.shared
+    }
+
+    /// Whether an import was running at the last entry. It is not part of the replicated state.
+    pub fn is_importing(&self) -> bool {
+        self.imported_at_ms.is_some()
     }
 
     /// Whether [`clean_up`](Self::clean_up) has work.
@@ -103,11 +113,15 @@ impl StateMachine for Machine {
         self.engine.set_mode(if at.has(Feature::LongScripts) { Mode::Inline } else { Mode::Legacy });
         self.engine.set_version(at.version);
         self.effects.evictions = EvictionBudget::for_entry(&state);
+        self.imported_at_ms.take_if(|ms| at.wall.0.abs_diff(*ms) > IMPORT_PAUSE_MS);
         let backlog = self.shared.backlog();
         start_recording(backlog, &mut self.effects, &state);
         for (position, request) in (0..).zip(&requests) {
             if (position as usize).is_multiple_of(PREFETCH_MAX) {
                 prefetch(&state, &requests[position as usize..]);
+            }
+            if let Some(Request::Import { .. }) = request {
+                self.imported_at_ms = Some(at.wall.0);
             }
             let rng = Rng::keyed(at.seed, &[position]);
             let caller = match request {

@@ -91,6 +91,11 @@ pub trait Binding: Send + 'static {
         None
     }
 
+    /// Whether a machine in memory is being filled by an import. Its checkpoint then waits until the log has outgrown the state.
+    fn is_importing(_machine: &Self::Machine) -> bool {
+        false
+    }
+
     /// Whether a command is a client's ordinary write. While the log has no room, such writes wait in its queue, and any other
     /// command overtakes them. What keeps clients alive or lets an operator help must not wait.
     /// `is_of_clients` says that it was [proposed for](crate::MachineHandle::propose_for) clients, whatever caller it names.

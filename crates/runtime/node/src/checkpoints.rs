@@ -8,7 +8,8 @@
 //!
 //! The helper thread does the slow work, so that entries are applied meanwhile. A machine in memory is written out whole, so its
 //! checkpoint waits until the log has outgrown the last one: at most half of all bytes written are checkpoints. Entries can be short
-//! and costly, so it also takes one whenever a replay would take much longer than a checkpoint does.
+//! and costly, so it also takes one whenever a replay would take much longer than a checkpoint does. During an import the log must
+//! outgrow the present state instead: a checkpoint would free no space, and the import would have to copy each key that it shares.
 //!
 //! Two more checkpoints are taken without the core asking, so that a later program need not replay old entries: when the version is raised, and
 //! at a clean stop. The log is not compacted for them, so one that cannot be written is only a warning.
@@ -83,6 +84,8 @@ pub(crate) struct Checkpoints {
     receiving: Option<(NodeId, Instant)>,
     /// Bytes of entries applied since the last checkpoint.
     log_bytes: u64,
+    /// See [`Binding::is_importing`](crate::Binding::is_importing).
+    is_importing: bool,
     /// The time spent on entries at the last checkpoint, and what plain writes would have taken since.
     apply_time_allowed: Duration,
     /// How many microseconds the last checkpoint took, or [`SAVING`].
@@ -154,6 +157,7 @@ impl Checkpoints {
             staged,
             receiving: None,
             log_bytes: 0,
+            is_importing: false,
             apply_time_allowed: Duration::ZERO,
             save_micros,
             unmarked: (0, 0),
@@ -255,6 +259,16 @@ impl Checkpoints {
         self.shared.metrics.state_write.sum()
     }
 
+    pub(crate) fn set_importing(&mut self, is_importing: bool) {
+        self.is_importing = is_importing;
+    }
+
+    /// How much log makes it worth replacing `file`.
+    fn log_bytes_min(&self, file: &CheckpointFile) -> u64 {
+        let imported_bytes = if self.is_importing { self.shared.views.churn.size_bytes() } else { 0 };
+        file.size_bytes().max(imported_bytes)
+    }
+
     /// Counts `bytes` of applied entries, and takes a checkpoint if one is due. It writes a file only if it `may_block`.
     pub(crate) fn applied<M: StateMachine>(
         &mut self,
@@ -269,7 +283,7 @@ impl Checkpoints {
             return Ok(());
         }
         self.helper.post(match &self.shared.store {
-            StateStore::File(file) if self.log_bytes < file.size_bytes() => return Ok(()),
+            StateStore::File(file) if self.log_bytes < self.log_bytes_min(file) => return Ok(()),
             StateStore::File(file) => Job::Save { file: file.clone(), writer: self.view_to_save(applier)? },
             StateStore::Engine(_) | StateStore::Nowhere => Job::Persist { at },
         });

@@ -359,6 +359,7 @@ impl<B: Binding> MachineDriver<B> {
             self.reports.push(report);
         }
         self.record_churn(pending.bytes);
+        self.node.checkpoints.set_importing(B::is_importing(self.applier.machine()));
         self.node
             .checkpoints
             .applied(&self.applier, pending.bytes, may_block)

@@ -12,7 +12,7 @@ use hyper::body::Frame;
 use keyspaces::export::Exporter;
 use keyspaces::{Keyspace, KeyspaceError, Keyspaces};
 use redis_machine::reshard::Layout;
-use redis_machine::{Import, Part, RdbFile, RdbKey, slot_of};
+use redis_machine::{Import, PartsWriter, RdbFile, RdbKey, slot_of};
 use service_kit::{ApiError, Host, Importer};
 use serving::http::Body;
 use serving::routes::Pending;
@@ -139,14 +139,15 @@ impl<'a> RdbKeyspace<'a> {
             }
             // A keyspace can be above its quota when it is saved.
             let quota_bytes = if self.keyspaces.is_restoring() { u64::MAX } else { 0 };
-            let parts = std::mem::take(&mut common.parts);
-            let mut imports = vec![common; layout.shard_count()];
-            for part in parts {
-                imports[layout.map.shard_of(slot_of(&part.key))].parts.push(part);
+            let mut writers = vec![PartsWriter::default(); layout.shard_count()];
+            for part in std::mem::take(&mut common.parts).iter() {
+                writers[layout.map.shard_of(slot_of(part.key))].push(&part);
             }
-            for (shard, import) in
-                imports.into_iter().enumerate().filter(|(_, import)| *import != Import::default())
-            {
+            for (shard, writer) in writers.into_iter().enumerate() {
+                let import = Import { parts: writer.finish(), ..common.clone() };
+                if import == Import::default() {
+                    continue;
+                }
                 let mut request = redis_machine::Request::Import { import, quota_bytes };
                 let outcome = self.link(shard).run(&mut request, Mode::Log).await?;
                 if !outcome.replies.is_empty() {
@@ -182,22 +183,25 @@ pub fn key_batches<'a>(
     mut keys: impl Iterator<Item = &'a RdbKey> + Send,
 ) -> impl Iterator<Item = Vec<Import>> + Send {
     let of_parts = |parts| Import { parts, ..Import::default() };
-    let (mut pending, mut pending_bytes) = (Vec::new(), 0);
+    let (mut pending, mut pending_bytes) = (PartsWriter::default(), 0);
+    let mut payload = Vec::new();
     std::iter::from_fn(move || {
         for key in keys.by_ref() {
             // Every part repeats the name.
-            let parts: Vec<Part> = file.parts(key, BATCH_BYTES.max(key.name.len() / 2)).collect();
-            if parts.len() > 1 {
-                return Some(parts.into_iter().map(|part| of_parts(vec![part])).collect());
+            let part_bytes_max = BATCH_BYTES.max(key.name.len() / 2);
+            if key.payload_len() > part_bytes_max {
+                let parts = file.parts(key, part_bytes_max);
+                return Some(parts.map(|part| of_parts([part].into_iter().collect())).collect());
             }
-            pending_bytes += PART_OVERHEAD + key.name.len() + parts[0].bytes.len();
-            pending.extend(parts);
+            pending_bytes += PART_OVERHEAD + key.name.len() + key.payload_len();
+            pending.push(&file.whole_part(key, &mut payload));
             if pending_bytes >= BATCH_BYTES {
                 break;
             }
         }
         pending_bytes = 0;
-        (!pending.is_empty()).then(|| vec![of_parts(std::mem::take(&mut pending))])
+        let parts = std::mem::take(&mut pending).finish();
+        (!parts.is_empty()).then(|| vec![of_parts(parts)])
     })
 }
 
@@ -210,5 +214,5 @@ pub fn import_batches(file: &RdbFile) -> impl Iterator<Item = Vec<Import>> + Sen
         .map(|code| vec![Import { libraries: vec![code], ..Import::default() }]);
     // Last, because a memory limit would get in the way of a full cache.
     let settings = vec![Import { settings: file.settings.clone(), ..Import::default() }];
-    libraries.chain(key_batches(file, file.keys.iter())).chain([settings])
+    libraries.chain(key_batches(file, file.keys_in_stored_order().into_iter())).chain([settings])
 }

@@ -96,6 +96,10 @@ impl Binding for RedisBinding {
         Some(Extent { size_bytes: reader.used_memory(), changes: reader.changes() })
     }
 
+    fn is_importing(machine: &Machine) -> bool {
+        machine.is_importing()
+    }
+
     fn is_queued(request: &Request, _: bool) -> bool {
         let Request::Batch(batch) = request else {
             return matches!(request, Request::Memcached(_) | Request::Part(_) | Request::Assembled(_));
@@ -220,6 +224,12 @@ fn is_quick(spec: &Spec, arguments: usize) -> bool {
         // Redis calls these fast, although a count or a threshold may name millions of elements.
         "lpop" | "rpop" | "spop" | "zpopmin" | "zpopmax" => arguments == 2,
         "xautoclaim" => false,
+        // Redis calls these slow. Here they find an element through a tree, share what they copy, and leave large values to another
+        // thread. The commands of a transaction are judged one by one.
+        "del" | "rename" | "copy" | "setex" | "psetex" | "mset" | "msetnx" | "geoadd" | "exec" | "lset"
+        | "lmove" | "rpoplpush" | "blpop" | "brpop" | "blmove" | "brpoplpush" | "bzpopmin" | "bzpopmax" => {
+            true
+        }
         _ => spec.has(flag::FAST),
     }
 }
@@ -252,7 +262,16 @@ mod tests {
     #[test]
     fn only_commands_with_bounded_work_are_applied_inline() {
         assert_eq!(cost(&["SET key value", "lpop list", "incr counter"]), Some(3));
-        for slow in ["lpop list 100000", "spop set 100000", "flushall", "sort list", "eval script 0"] {
+        assert_eq!(cost(&["multi", "del key", "lmove a b left right", "exec"]), Some(5));
+        for slow in [
+            "lrem list 0 x",
+            "setrange key 500000000 x",
+            "lpop list 100000",
+            "spop set 100000",
+            "flushall",
+            "sort list",
+            "eval script 0",
+        ] {
             assert_eq!(cost(&["set key value", slow]), None, "{slow}");
         }
     }

@@ -400,8 +400,11 @@ fn import() -> Scenario {
     let libraries = vec![bytes("#!lua name=lib\nredis.register_function('one', function() return 1 end)")];
     let settings = vec![Setting { name: bytes("maxmemory-policy"), value: bytes("allkeys-lru") }];
     for quota_bytes in [1, 0] {
-        let import =
-            Import { libraries: libraries.clone(), parts: parts.clone(), settings: settings.clone() };
+        let import = Import {
+            libraries: libraries.clone(),
+            parts: parts.iter().cloned().collect(),
+            settings: settings.clone(),
+        };
         log.run(&Request::Import { import, quota_bytes });
     }
     log.scenario

@@ -5,6 +5,9 @@ use crc::{CRC_64_REDIS, Crc, Table};
 /// What Redis 7.0 writes.
 const VERSION: u16 = 10;
 
+/// The version and the checksum.
+pub(super) const TRAILER_LEN: usize = size_of::<u16>() + size_of::<u64>();
+
 static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
 pub(super) fn crc64(bytes: &[u8]) -> u64 {

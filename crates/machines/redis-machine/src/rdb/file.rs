@@ -5,15 +5,15 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::checksum::{crc64, open_payload, seal_payload};
+use super::checksum::{TRAILER_LEN, crc64, open_payload, seal_payload};
 use super::input::{Input, RdbError, Result, kind, opcode};
 use super::module;
 use super::parts::{DumpedKey, Part, Setting};
-use super::read::read_value;
+use super::read::{check_value, read_value};
 use super::write::Writer;
 use crate::follow::KeyTimes;
 use crate::limits::{COMMAND_BYTES_MAX, DATABASES};
-use crate::store::Value;
+use crate::store::{Value, hash_of_key};
 
 /// Starts the name of a metadata record that holds a setting. Redis ignores names that it does not know.
 pub(super) const SETTING: &str = "althing-config:";
@@ -60,6 +60,18 @@ pub struct RdbKey {
     frequency: Option<u8>,
     kind: u8,
     value: Range<usize>,
+}
+
+impl RdbKey {
+    /// Whether the file has its idle time or its access frequency.
+    pub fn has_uses(&self) -> bool {
+        self.idle_seconds.is_some() || self.frequency.is_some()
+    }
+
+    /// The length of its value as a `DUMP` payload.
+    pub fn payload_len(&self) -> usize {
+        size_of_val(&self.kind) + self.value.len() + TRAILER_LEN
+    }
 }
 
 impl RdbFile {
@@ -186,13 +198,11 @@ impl RdbFile {
                     let (name, db) = (bounded(&mut input)?, self.db);
                     let start = offset(&input);
                     // Old versions of Redis left empty collections behind, which it skips too.
-                    let is_vacant = read_value(kind, &mut input)
-                        .map_err(|reason| RdbError::InKey {
-                            key: crate::excerpt(&name).escape_debug().to_string(),
-                            db,
-                            reason: Box::new(reason),
-                        })?
-                        .is_vacant();
+                    let is_vacant = check_value(kind, &mut input).map_err(|reason| RdbError::InKey {
+                        key: crate::excerpt(&name).escape_debug().to_string(),
+                        db,
+                        reason: Box::new(reason),
+                    })?;
                     let key = RdbKey {
                         db,
                         name,
@@ -209,9 +219,35 @@ impl RdbFile {
         }
     }
 
+    /// Its keys in the order in which a database stores them, so that an import fills one leaf after the other. Equal names keep
+    /// their order.
+    pub fn keys_in_stored_order(&self) -> Vec<&RdbKey> {
+        let mut keys = Vec::from_iter(&self.keys);
+        keys.sort_by_cached_key(|key| u64::from(key.db) << u32::BITS | u64::from(hash_of_key(&key.name)));
+        keys
+    }
+
+    /// A key's whole value for an [`Import`](super::Import). Its payload takes the place of what `buffer` held.
+    pub fn whole_part<'a>(&self, key: &'a RdbKey, buffer: &'a mut Vec<u8>) -> Part<&'a [u8]> {
+        buffer.clear();
+        buffer.push(key.kind);
+        buffer.extend_from_slice(&self.bytes[key.value.clone()]);
+        *buffer = seal_payload(std::mem::take(buffer));
+        Part {
+            db: key.db,
+            key: &key.name,
+            expires_ms: key.expires_ms,
+            offset: 0,
+            is_last: true,
+            bytes: buffer,
+        }
+    }
+
     /// A key's value for an [`Import`](super::Import), in parts of at most `len_max` bytes.
     pub fn parts(&self, key: &RdbKey, len_max: usize) -> impl Iterator<Item = Part> {
-        let payload = Bytes::from(seal_payload([&[key.kind], &self.bytes[key.value.clone()]].concat()));
+        let mut payload = Vec::with_capacity(key.payload_len());
+        self.whole_part(key, &mut payload);
+        let payload = Bytes::from(payload);
         (0..payload.len()).step_by(len_max).map(move |start| {
             let end = start.saturating_add(len_max).min(payload.len());
             let (offset, is_last, bytes) = (start as u64, end == payload.len(), payload.slice(start..end));

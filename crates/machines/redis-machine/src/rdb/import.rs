@@ -11,19 +11,24 @@ use crate::output::Output;
 use crate::replication::replicate_command;
 use crate::reshard::Ownership;
 use crate::slot::slot_of;
-use crate::store::Blob;
+use crate::store::{Blob, PREFETCH_MAX};
 
 /// Stops at the first error.
 pub(crate) fn load(cx: &mut Context<'_>, import: &Import) -> Result {
     for code in &import.libraries {
         call(cx, &[b"function", b"load", b"replace", code])?;
     }
-    for part in &import.parts {
+    let mut ahead = import.parts.iter();
+    for (position, part) in import.parts.iter().enumerate() {
         if usize::from(part.db) >= DATABASES {
             return Err(Error::new("DB index is out of range"));
         }
+        if position.is_multiple_of(PREFETCH_MAX) {
+            let keys = Vec::from_iter(ahead.by_ref().take(PREFETCH_MAX).map(|next| next.key));
+            cx.state.databases[usize::from(part.db)].prefetch(keys.iter().copied());
+        }
         let is_local =
-            |ownership: &Ownership| part.db == 0 && ownership.check(slot_of(&part.key), false).is_ok();
+            |ownership: &Ownership| part.db == 0 && ownership.check(slot_of(part.key), false).is_ok();
         if !cx.state.ownership.as_ref().is_none_or(is_local) {
             return Err(Error::new("the keyspace was resharded during the import"));
         }
@@ -43,8 +48,10 @@ pub(crate) fn load(cx: &mut Context<'_>, import: &Import) -> Result {
     Ok(())
 }
 
-fn load_part(cx: &mut Context<'_>, Part { key, expires_ms, offset, is_last, bytes, .. }: &Part) -> Result {
-    let expiry = expires_ms.map_or(0, |ms| ms.max(1)).to_string();
+fn load_part(cx: &mut Context<'_>, part: Part<&[u8]>) -> Result {
+    let Part { key, expires_ms, offset, is_last, bytes, .. } = part;
+    let mut digits = itoa::Buffer::new();
+    let expiry = digits.format(expires_ms.map_or(0, |ms| ms.max(1)));
     let restore = |cx: &mut Context<'_>, payload: &[u8]| {
         call(cx, &[b"restore", key, expiry.as_bytes(), payload, b"absttl", b"replace"])
     };
@@ -52,7 +59,7 @@ fn load_part(cx: &mut Context<'_>, Part { key, expires_ms, offset, is_last, byte
         (0, true) => restore(cx, bytes),
         (0, false) => call(cx, &[b"set", key, bytes]),
         _ => {
-            if cx.get::<Blob>(key)?.map(|collected| collected.len() as u64) != Some(*offset) {
+            if cx.get::<Blob>(key)?.map(|collected| collected.len() as u64) != Some(offset) {
                 return Err(Error::new("a large value was changed or evicted while it was being imported"));
             }
             let append = [&b"append"[..], key, bytes];
@@ -66,7 +73,7 @@ fn load_part(cx: &mut Context<'_>, Part { key, expires_ms, offset, is_last, byte
             } else {
                 call(cx, &append)?;
             }
-            let payload = cx.get::<Blob>(key)?.filter(|_| *is_last).cloned();
+            let payload = cx.get::<Blob>(key)?.filter(|_| is_last).cloned();
             payload.map_or(Ok(()), |payload| restore(cx, &payload))
         }
     }

@@ -119,7 +119,8 @@ impl<'a> Input<'a> {
     }
 
     pub(super) fn take(&mut self, len: usize) -> Result<&'a [u8]> {
-        self.rest.split_off(..len).ok_or(RdbError::Truncated)
+        let Some(bytes) = self.rest.split_off(..len) else { return Err(RdbError::Truncated) };
+        Ok(bytes)
     }
 
     pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
@@ -148,38 +149,113 @@ impl<'a> Input<'a> {
     }
 
     pub(super) fn string(&mut self) -> Result<Cow<'a, [u8]>> {
+        match self.stored_string()? {
+            Stored::Plain(bytes) => Ok(bytes.into()),
+            Stored::Integer(number) => Ok(number.to_string().into_bytes().into()),
+            Stored::Compressed { input, len } => {
+                decompress(input, len).map(Cow::Owned).ok_or(BAD_COMPRESSION)
+            }
+        }
+    }
+
+    /// Fails where [`string`](Self::string) would, and builds nothing.
+    pub(super) fn skip_string(&mut self) -> Result<()> {
+        match self.stored_string()? {
+            Stored::Plain(_) | Stored::Integer(_) => Ok(()),
+            Stored::Compressed { input, len } => read_runs(input, len, drop).ok_or(BAD_COMPRESSION),
+        }
+    }
+
+    #[inline]
+    fn stored_string(&mut self) -> Result<Stored<'a>> {
         let Some(encoding @ 0xc0..=0xc3) = self.rest.first().copied() else {
             let len = self.length()?;
-            return self.take(len as usize).map(Cow::Borrowed);
+            return self.take(len as usize).map(Stored::Plain);
         };
         self.byte()?;
         if encoding < 0xc3 {
-            return Ok(self.signed(1 << (encoding & 3))?.to_string().into_bytes().into());
+            return self.signed(1 << (encoding & 3)).map(Stored::Integer);
         }
         let (compressed_len, len) = (self.length()? as usize, self.length()? as usize);
-        let compressed = self.take(compressed_len)?;
+        let input = self.take(compressed_len)?;
         self.spend(len)?;
         self.decompressed_bytes_left =
             self.decompressed_bytes_left.checked_sub(len as u64).ok_or(RdbError::NoRoom)?;
-        decompress(compressed, len).map(Cow::Owned).ok_or(RdbError::Malformed("a compressed string"))
+        Ok(Stored::Compressed { input, len })
     }
 }
 
-/// LZF: a control byte starts either a literal run or a copy of earlier output.
-fn decompress(mut input: &[u8], len: usize) -> Option<Vec<u8>> {
+/// A string as a file holds it.
+enum Stored<'a> {
+    Plain(&'a [u8]),
+    Integer(i64),
+    Compressed { input: &'a [u8], len: usize },
+}
+
+/// A stretch of a compressed string.
+enum Run<'a> {
+    Literal(&'a [u8]),
+    /// A copy of earlier output, which may reach into the copy itself.
+    Copy {
+        start: usize,
+        len: usize,
+    },
+}
+
+const BAD_COMPRESSION: RdbError = RdbError::Malformed("a compressed string");
+
+fn decompress(input: &[u8], len: usize) -> Option<Vec<u8>> {
     let mut output = Vec::with_capacity(len.min(input.len().saturating_mul(EXPANSION_MAX)));
+    read_runs(input, len, |run| match run {
+        Run::Literal(bytes) => output.extend_from_slice(bytes),
+        Run::Copy { start, len } => {
+            // What follows `start` repeats, so each step may copy all of it.
+            let end = output.len() + len;
+            while output.len() < end {
+                output.extend_from_within(start..output.len().min(start + (end - output.len())));
+            }
+        }
+    })?;
+    Some(output)
+}
+
+/// LZF: a control byte starts either a literal run or a copy of earlier output. `None` unless the runs make `len` bytes.
+#[inline]
+fn read_runs<'a>(mut input: &'a [u8], len: usize, mut visit: impl FnMut(Run<'a>)) -> Option<()> {
+    let mut done: usize = 0;
     while let Some(control) = input.split_off_first().map(|byte| usize::from(*byte)) {
-        if control < 32 {
-            output.extend_from_slice(input.split_off(..=control)?);
+        let (run, run_len) = if control < 32 {
+            (Run::Literal(input.split_off(..=control)?), control + 1)
         } else {
             let extra = if control >> 5 == 7 { usize::from(*input.split_off_first()?) } else { 0 };
             let distance = ((control & 0x1f) << 8 | usize::from(*input.split_off_first()?)) + 1;
-            let start = output.len().checked_sub(distance)?;
-            (start..start + (control >> 5) + extra + 2).for_each(|at| output.push(output[at]));
-        }
-        if output.len() > len {
+            let len = (control >> 5) + extra + 2;
+            (Run::Copy { start: done.checked_sub(distance)?, len }, len)
+        };
+        done += run_len;
+        if done > len {
             return None;
         }
+        visit(run);
     }
-    (output.len() == len).then_some(output)
+    (done == len).then_some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_may_overlap_itself_and_skipping_fails_where_reading_does() {
+        // "abc", eight bytes from three back, and three from the start.
+        let stored = [0xc3, 8, 14, 2, b'a', b'b', b'c', 6 << 5, 2, 1 << 5, 10];
+        assert_eq!(*Input::new(&stored).string().unwrap(), *b"abcabcabcababc");
+        for (at, byte) in (0..stored.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
+            let mut changed = stored;
+            changed[at] = byte;
+            let (mut read, mut skipped) = (Input::new(&changed), Input::new(&changed));
+            assert_eq!(skipped.skip_string(), read.string().map(drop), "{changed:?}");
+            assert_eq!(skipped.rest, read.rest);
+        }
+    }
 }

@@ -22,6 +22,6 @@ pub use file::{RdbFile, RdbKey};
 pub use follower::{FollowerSnapshot, RdbDialect};
 pub(crate) use import::load;
 pub use input::RdbError;
-pub use parts::{DumpedKey, Import, Part, Setting};
+pub use parts::{DumpedKey, Import, Part, Parts, PartsWriter, Setting};
 pub(crate) use read::{is_newer_than_7_2, restore_libraries, restore_value};
 pub(crate) use write::{dump_libraries, dump_value, dump_without_field_times};

@@ -39,8 +39,19 @@ pub(crate) fn restore_libraries(body: &[u8]) -> Result<Vec<Vec<u8>>> {
     Ok(libraries)
 }
 
+/// Passes over a value that [`read_value`] would accept. Returns whether it is an empty collection.
+pub(super) fn check_value(kind: u8, input: &mut Input<'_>) -> Result<bool> {
+    if kind == kind::STRING {
+        return input.skip_string().map(|()| false);
+    }
+    read_value(kind, input).map(|value| value.is_vacant())
+}
+
 pub(super) fn read_value(kind: u8, input: &mut Input<'_>) -> Result<Value> {
     let value = decode_value(kind, input)?;
+    if kind == kind::STRING {
+        return Ok(value);
+    }
     // Only a value that is large as a whole needs to be read again.
     let is_large = Entry::new(value.clone(), None, 0).size(b"") > ELEMENT_BYTES_MAX as u64;
     if is_large && largest_element(&value) > ELEMENT_BYTES_MAX {

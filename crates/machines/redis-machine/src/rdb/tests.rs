@@ -88,6 +88,25 @@ fn a_modules_own_record_is_skipped_and_its_keys_are_refused() {
 }
 
 #[test]
+fn an_import_counts_as_running_until_an_entry_comes_after_a_pause() {
+    let mut machine = Machine::default();
+    assert!(!machine.is_importing());
+    apply(&mut machine, 1_000, Request::Import { import: Import::default(), quota_bytes: 0 });
+    apply(&mut machine, 2_000, Request::Tick);
+    assert!(machine.is_importing());
+    apply(&mut machine, 4_000, Request::Tick);
+    assert!(!machine.is_importing());
+}
+
+#[test]
+fn the_stored_order_of_keys_is_that_of_an_export() {
+    let mut file = RdbFile::parse(example()).unwrap();
+    let exported = Vec::from_iter(file.keys.iter().map(|key| (key.db, key.name.clone())));
+    file.keys.reverse();
+    assert!(file.keys_in_stored_order().iter().map(|key| (key.db, key.name.clone())).eq(exported));
+}
+
+#[test]
 fn a_part_that_is_repeated_or_missing_is_an_error() {
     let file = RdbFile::parse(example()).unwrap();
     let parts: Vec<Part> = file.parts(&file.keys[0], 4).collect();

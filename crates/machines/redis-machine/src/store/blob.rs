@@ -166,7 +166,7 @@ pub(super) fn hash_of(bytes: &[u8]) -> u32 {
 }
 
 /// The hash by which a database sorts its keys. It begins with the slot, so that a reshard finds the keys of a slot together.
-pub(super) fn hash_of_key(key: &[u8]) -> u32 {
+pub(crate) fn hash_of_key(key: &[u8]) -> u32 {
     (slot_of(key) as u32) << SLOT_SHIFT | hash_of(key) >> (u32::BITS - SLOT_SHIFT)
 }
 

@@ -27,7 +27,7 @@ mod tree;
 mod value;
 pub(crate) mod visits;
 
-pub(crate) use blob::{Blob, Name, murmur64};
+pub(crate) use blob::{Blob, Name, hash_of_key, murmur64};
 pub(crate) use cell::Element;
 pub(crate) use database::Database;
 pub(crate) use databases::Databases;

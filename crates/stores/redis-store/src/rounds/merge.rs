@@ -205,6 +205,7 @@ fn is_always_plain(name: &[u8]) -> bool {
                 | "mset"
                 | "msetnx"
                 | "append"
+                | "setrange"
                 | "incr"
                 | "incrby"
                 | "decr"
@@ -212,14 +213,27 @@ fn is_always_plain(name: &[u8]) -> bool {
         ),
         "generic" => matches!(
             spec.name,
-            "del" | "unlink" | "expire" | "pexpire" | "expireat" | "pexpireat" | "persist"
+            "del"
+                | "unlink"
+                | "rename"
+                | "copy"
+                | "expire"
+                | "pexpire"
+                | "expireat"
+                | "pexpireat"
+                | "persist"
         ),
         "hash" => matches!(spec.name, "hset" | "hmset" | "hsetnx" | "hdel" | "hincrby"),
-        "list" => matches!(spec.name, "lpush" | "rpush" | "lpushx" | "rpushx" | "ltrim"),
-        "set" => matches!(spec.name, "sadd" | "srem"),
-        "sorted-set" => matches!(spec.name, "zadd" | "zincrby" | "zrem"),
-        "stream" => matches!(spec.name, "xadd" | "xack" | "xdel"),
-        _ => matches!(spec.name, "setbit" | "pfadd"),
+        "list" => matches!(
+            spec.name,
+            "lpush" | "rpush" | "lpushx" | "rpushx" | "ltrim" | "lset" | "linsert" | "lrem"
+        ),
+        "set" => matches!(spec.name, "sadd" | "srem" | "smove"),
+        "sorted-set" => {
+            matches!(spec.name, "zadd" | "zincrby" | "zrem" | "zremrangebyscore" | "zremrangebyrank")
+        }
+        "stream" => matches!(spec.name, "xadd" | "xack" | "xdel" | "xtrim"),
+        _ => matches!(spec.name, "setbit" | "pfadd" | "geoadd"),
     })
 }
 

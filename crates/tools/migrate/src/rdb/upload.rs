@@ -38,7 +38,7 @@ pub(super) async fn upload_file(target: &Target, dump: &DumpFile) -> Result<(), 
 
 /// Writes the keys' idle times and access frequencies. If that fails, it warns and returns `false`.
 pub(super) async fn upload_uses(target: &Target, file: &RdbFile) -> bool {
-    let times = file.keys.iter().map(|key| file.times(key));
+    let times = file.keys.iter().filter(|key| key.has_uses()).map(|key| file.times(key));
     let uses: Vec<_> = times.filter(|times| times.used_ms.is_some() || times.frequency.is_some()).collect();
     let Err(failure) = verify::adjust(target, &uses).await else { return true };
     output::warning(format_args!(
@@ -52,7 +52,8 @@ async fn send(target: &Target, file: &RdbFile, bar: &ProgressBar) -> Result<(), 
     for batch in import_batches(file) {
         let bodies: Vec<_> = batch.iter().map(Wire::to_bytes).collect();
         target.post("import", &bodies).await.map_err(|failure| with_hint(failure.into()))?;
-        bar.inc(batch.iter().flat_map(|import| &import.parts).filter(|part| part.is_last).count() as u64);
+        let parts = batch.iter().flat_map(|import| import.parts.iter());
+        bar.inc(parts.filter(|part| part.is_last).count() as u64);
     }
     Ok(())
 }

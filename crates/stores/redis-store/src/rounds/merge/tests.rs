@@ -9,7 +9,7 @@ use types::{Command, Epoch, Rng, SessionId, WallTime, Wire};
 use super::*;
 
 /// Keys are shared by all types, so that many commands fail.
-const COMMANDS: [&str; 16] = [
+const COMMANDS: [&str; 26] = [
     "set K N",
     "set K text nx ex 100",
     "set K N nonsense",
@@ -26,6 +26,16 @@ const COMMANDS: [&str; 16] = [
     "zadd K incr N member",
     "zincrby K 0.5 member",
     "xadd K * field N",
+    "setrange K 2 N",
+    "rename K b1",
+    "copy K b1 db 1 replace",
+    "lset K 0 N",
+    "linsert K before N N",
+    "lrem K 0 N",
+    "smove K b1 N",
+    "zremrangebyscore K 0 N",
+    "xtrim K maxlen 1",
+    "geoadd K 13 52 N",
 ];
 
 /// `SameAsSeparate`, with errors, refused rights, both protocols, two databases, and a limit of memory that some writes exceed.
