@@ -64,6 +64,7 @@ const JOB: &str = "
     local job = 'job:' .. id
     local options = cmsgpack.unpack(cmsgpack.pack({ attempts = 3, name = 'mail', tags = { 'a', 'b' } }))
     redis.call('HMSET', job, 'data', ARGV[1], 'options', cjson.encode(options))
+    redis.call('HSET', job, 'kind', job:match('^(%a+):'), 'lane', bit.band(id, 7))
     redis.call('LPUSH', 'waiting', id)
     redis.call('RPOPLPUSH', 'waiting', 'active')
     redis.call('SET', job .. ':owner', id, 'PX', 5000)
