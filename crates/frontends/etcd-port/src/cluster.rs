@@ -28,11 +28,29 @@ pub(crate) async fn member_list(
         context.barrier(&call).await?;
     }
     // While a checkpoint replaces the state, names and client URLs are not known.
-    let members = context.handle.applied_members().map_err(errors::of_read)?;
+    let mut members = context.handle.applied_members().map_err(errors::of_read)?;
+    if let Some(other) = &context.other {
+        name_current_ports(&mut members, &other.keyspaces.catalog(), &other.group.keyspace);
+    }
     Ok(pb::MemberListResponse {
         header: header(context),
         members: members.into_iter().map(convert::member).collect(),
     })
+}
+
+/// A replica publishes its member's `--listen` when it starts. A port of the catalog changes while the replica runs, and clients that
+/// synchronise their endpoints must learn of that.
+fn name_current_ports(members: &mut [MemberInfo], catalog: &Catalog, keyspace: &str) {
+    for member in members {
+        let rows =
+            catalog.addresses().iter().filter(|row| row.member == member.id && row.listener == keyspace);
+        let urls = Vec::from_iter(
+            rows.map(|row| format!("http{}://{}", if row.is_tls { "s" } else { "" }, row.address)),
+        );
+        if !urls.is_empty() {
+            member.client_urls = urls;
+        }
+    }
 }
 
 pub(crate) async fn member_add(

@@ -10,7 +10,7 @@ use serving::health::Report;
 use serving::prometheus::{Collector, Text as Page};
 use serving::requests::Client;
 use serving::routes::Pending;
-use serving::{ConnectionDriver, Handler, Peer, Stream};
+use serving::{ConnectionDriver, Handler, Peer, Shutdown, Stream};
 use tokio::io::AsyncReadExt;
 
 use crate::backend::Backend;
@@ -21,7 +21,7 @@ use crate::text::Text;
 
 /// The memcached service of one member. Cheap to clone.
 #[derive(Clone)]
-pub struct Memcached(Arc<Backend>);
+pub struct Memcached(Arc<Backend>, Shutdown);
 
 impl Memcached {
     /// Starts its background work. The keyspace need not exist yet.
@@ -31,7 +31,13 @@ impl Memcached {
         host.spawn(serving::supervise("memcached read reports", backend.clone(), report));
         let follow = |backend: Arc<Backend>| async move { backend.follow_catalog().await };
         host.spawn(serving::supervise("memcached's link", backend.clone(), follow));
-        Memcached(backend)
+        Memcached(backend, host.shutdown().clone())
+    }
+
+    /// The same service for a port that may close before the member stops.
+    #[must_use]
+    pub fn until(&self, shutdown: Shutdown) -> Memcached {
+        Memcached(self.0.clone(), shutdown)
     }
 
     async fn serve_client(self, stream: Box<dyn Stream>, peer: Peer) {
@@ -55,7 +61,7 @@ impl Memcached {
         };
         let first_byte = tokio::select! {
             byte = first_byte => byte?,
-            () = backend.host.shutdown().requested() => return Ok(()),
+            () = self.1.requested() => return Ok(()),
         };
         if backend.is_cut_off() || budget::withdrawal::sends_clients_away() {
             // Closing with the request unread resets the connection. Clients leave a server for that, and not for `SERVER_ERROR`.
@@ -64,7 +70,7 @@ impl Memcached {
             backend.stats.record(Client::at(peer.address.ip()), &call, Duration::ZERO, None);
             return Ok(());
         }
-        let driver = ConnectionDriver::new(stream, &[first_byte], peer, backend.host.shutdown().lifecycle());
+        let driver = ConnectionDriver::new(stream, &[first_byte], peer, self.1.lifecycle());
         let driver = driver.with_share(&backend.share);
         match first_byte {
             binary::MAGIC => Connection::<Binary>::new(backend, driver, peer).run().await,

@@ -22,7 +22,7 @@ pub(crate) const PROTECTED_MODE: Error = Error::fixed(
     "DENIED Redis is running in protected mode because protected mode is enabled and no password is set for the default user. \
      In this mode connections are only accepted from the member's own machine. To serve other machines, run 'althing user add root' \
      and 'althing auth enable' on a member's machine, or require client certificates. If everybody who reaches this port may read \
-     and delete its data, add '?auth=none' to its address in --listen.",
+     and delete its data, give its keyspace '--set port-auth=none', or add '?auth=none' to its address in --listen.",
 );
 
 /// What a connection may do.

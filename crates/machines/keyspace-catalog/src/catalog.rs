@@ -8,6 +8,7 @@ use crate::group::{Group, GroupId, Replica};
 use crate::keyspace::{DEFAULT, EVENTUAL, Keyspace, SYSTEM, Spec, check_name};
 use crate::keyspace_list::KeyspaceList;
 use crate::member::{Member, MemberRecord, find, votes};
+use crate::ports::is_port_option;
 use crate::ring::Ring;
 
 /// The most groups that one member runs, group 0 included.
@@ -50,7 +51,7 @@ pub struct Catalog {
     pub(crate) groups_max: Option<usize>,
 }
 
-/// Where clients reach one `--listen` port of one member.
+/// Where clients reach one port of one member. Under names that no port can have, members also publish facts about their ports.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ListenerAddress {
     /// The member.
@@ -124,7 +125,7 @@ impl Catalog {
         self.leaving
     }
 
-    /// The advertised `--listen` ports of all members, sorted by member.
+    /// The advertised ports of all members, sorted by member.
     pub fn addresses(&self) -> &[ListenerAddress] {
         &self.addresses
     }
@@ -223,14 +224,19 @@ impl Catalog {
         Ok(next)
     }
 
-    /// Deletes the keyspace `name`, and gives its name to the keyspace `with`.
+    /// Deletes the keyspace `name`, and gives its name and its ports to the keyspace `with`.
     ///
     /// # Errors
     /// [`CatalogError`] if either does not exist.
     pub fn replace(&self, name: &str, with: &str) -> Result<Catalog, CatalogError> {
         let mut next = self.delete(name)?;
         let position = next.position(with)?;
-        next.keyspaces[position].name = name.to_owned();
+        let mut ports = self.keyspaces[self.position(name)?].options.clone();
+        ports.retain(|option, _| is_port_option(option));
+        let successor = &mut next.keyspaces[position];
+        successor.name = name.to_owned();
+        successor.options.retain(|option, _| !is_port_option(option));
+        successor.options.extend(ports);
         next.keyspaces.cold_sort_by(|left, right| left.name.cmp(&right.name));
         Ok(next)
     }

@@ -36,6 +36,7 @@ mod leaders;
 mod member;
 pub mod memory_only;
 mod planner;
+pub mod ports;
 mod reason;
 mod reconcile;
 mod repair;

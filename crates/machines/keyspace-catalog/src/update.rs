@@ -31,6 +31,7 @@ impl Update {
                 None => options.remove(&name),
             };
         }
+        crate::ports::drop_closed(&mut options, &self.options);
         Spec {
             shards: keyspace.groups.len().max(1) as u32,
             replicas: self.replicas.or(keyspace.replicas),

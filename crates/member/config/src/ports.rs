@@ -1,5 +1,6 @@
 //! `--listen NAME=ADDRESS` and `--advertise NAME=ADDRESS`: the ports of keyspaces and built-in services.
 
+mod of_catalog;
 mod options;
 
 use std::io;
@@ -8,6 +9,7 @@ use std::os::unix::net::UnixListener;
 use std::sync::Arc;
 
 use keyspaces::ListenerAddress;
+pub use keyspaces::ports::SENTINEL_SUFFIX;
 use serving::login::{PortDemands, PortPolicy};
 use tls::Tls;
 use tls::rustls::ServerConfig as ServerTls;
@@ -16,6 +18,7 @@ use types::NodeId;
 use super::settings::Settings;
 use super::url::{Address, Url};
 use super::{certificates, values};
+use of_catalog::ClientHosts;
 use options::PortOptions;
 use report::failure::Failure;
 use types::with_sources;
@@ -33,9 +36,6 @@ const TCP_ONLY: [&str; 4] = [CONSUL_NODE, "dns", "gateway", "gossip"];
 
 /// The services that never inherit the client port's TLS. Resolvers and gossip speak none, and a gateway's clients are the public.
 const OWN_RULES_FOR_TLS: [&str; 3] = ["dns", "gateway", "gossip"];
-
-/// `KEYSPACE.sentinel` is the port on which a member calls itself a Sentinel of a Redis keyspace. No keyspace's name has a dot.
-pub const SENTINEL_SUFFIX: &str = ".sentinel";
 
 /// One `NAME=ADDRESS`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,6 +58,7 @@ pub struct Ports {
     client_tls: tls::Options,
     /// Whether the gateway has certificates for its sites, and the client port has no TLS settings to lend it.
     gateway_has_own_tls: bool,
+    client_hosts: ClientHosts,
 }
 
 /// All sockets of one name.
@@ -122,7 +123,14 @@ impl Ports {
         let has_sites = ["gateway-cert-dir", "gateway-acme-directory"]
             .iter()
             .any(|flag| !settings.text(flag).trim().is_empty());
-        Ok(Ports { listen, advertise, client_tls, gateway_has_own_tls: has_sites && !lends_tls })
+        let client_hosts = ClientHosts::new(client_listeners, client_urls);
+        Ok(Ports {
+            listen,
+            advertise,
+            client_tls,
+            gateway_has_own_tls: has_sites && !lends_tls,
+            client_hosts,
+        })
     }
 
     /// The addresses that take their certificate, if they use TLS, from the client port.

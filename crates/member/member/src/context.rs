@@ -16,6 +16,7 @@ use tls::Tls;
 use tls::rustls::ServerConfig as ServerTls;
 use tokio::sync::watch;
 
+use crate::catalog_ports::CatalogPorts;
 use crate::health::Health;
 use crate::keyspace_guard::Guard;
 use crate::{Frontend, Service};
@@ -45,6 +46,7 @@ pub struct Context {
     pub(crate) started_services: Arc<OnceLock<Vec<&'static str>>>,
     pub(crate) health: Arc<Health>,
     pub(crate) guard: Arc<Guard>,
+    pub(crate) catalog_ports: Arc<CatalogPorts>,
     pub(crate) undecided: watch::Sender<Option<Undecided>>,
 }
 

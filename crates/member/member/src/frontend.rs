@@ -24,7 +24,7 @@ pub struct ServedModel {
 
 /// A front-end that has started.
 pub struct Frontend {
-    /// Called for each port in `--listen` whose keyspace has the model.
+    /// Called for each port, in `--listen` or in the catalog, whose keyspace has the model.
     pub serve_port: ServePort,
     /// Loads a backup into one of its keyspaces. `None` if a client does that by the model's own API.
     pub importer: Option<Arc<dyn Importer>>,

@@ -8,6 +8,7 @@
 
 mod added;
 mod budgets;
+mod catalog_ports;
 mod client_port;
 mod commit_test;
 mod context;

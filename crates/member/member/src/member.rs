@@ -27,7 +27,7 @@ use crate::missing_replicas::MissingReplicas;
 use crate::node_config::node_config;
 use crate::outside::Outside;
 use crate::tls_files::TlsFiles;
-use crate::{Context, ServedModel, Service, Setup, client_port, operations, status};
+use crate::{Context, ServedModel, Service, Setup, catalog_ports, client_port, operations, status};
 
 /// A running member.
 pub struct Member {
@@ -94,6 +94,7 @@ impl Member {
         let settings = keyspaces::Settings {
             models: models.iter().map(|served| served.model.clone()).collect(),
             addresses: keyspace_guard::published(&config.ports, node.handle().id()),
+            listened: catalog_ports::listened(&config),
             zone: config.zone.clone(),
             default_quota_bytes: config.api.quota_bytes,
             replace_dead_after: config.replace_dead_after,
@@ -116,6 +117,7 @@ impl Member {
             frontends: Arc::default(),
             services: services.into(),
             client_port: Arc::default(),
+            catalog_ports: Arc::default(),
             started_services: Arc::default(),
             health,
             keyspaces,
@@ -137,6 +139,7 @@ impl Member {
         for port in keyspace_ports {
             tasks.spawn(keyspace_port::serve(context.clone(), port));
         }
+        tasks.spawn(catalog_ports::follow(context.clone()));
         Ok(Member { tasks, groups, node, context, _socket_files: socket_files })
     }
 
@@ -262,6 +265,7 @@ fn start_parts(
     setup.collectors.push(Arc::new(FailedReplicas(context.clone())));
     setup.collectors.push(Arc::new(TlsFiles(context.clone())));
     setup.collectors.push(Arc::new(Outside));
+    setup.collectors.push(context.catalog_ports.clone());
     setup.collectors.push(Arc::new(GroupMetrics(context.clone())));
     if let Some(keys) = context.config.encryption.clone() {
         setup.collectors.push(Arc::new(KeysInUse { data_dir: context.config.data_dir.clone(), keys }));

@@ -29,4 +29,6 @@ sim_hooks::bugs! {
     AllMembersWithdraw,
     /// A member whose replica of an eventual keyspace has failed refuses that keyspace's clients, and says that it is ready
     FailedRingStaysReady,
+    /// A member goes on serving a port that the catalog has closed or moved
+    ClosedPortStaysOpen,
 }

@@ -115,6 +115,7 @@ impl Context {
     /// The gossip port is not for clients, and a Consul node on loopback is meant for none but its own machine's.
     fn advertised_ports(&self) -> Vec<AdvertisedPort> {
         let mut ports = self.config.ports.advertised(self.keyspaces.default_store().id());
+        ports.extend(self.catalog_ports.advertised());
         let is_local =
             |address: &str| address.parse::<std::net::SocketAddr>().is_ok_and(|it| it.ip().is_loopback());
         ports.retain(|port| match port.listener.as_str() {
@@ -140,7 +141,8 @@ impl Context {
 
     /// The ports on the network that ask for no login and no certificate. DNS, the gateway and gossip have no logins at all.
     fn exposed_ports(&self) -> Vec<ExposedPort> {
-        let (ports, catalog) = (&self.config.ports, self.keyspaces.catalog());
+        let catalog = self.keyspaces.catalog();
+        let ports = self.config.ports.with_catalog(&catalog);
         let is_auth_on = self.host.users().is_enabled();
         let client_urls = self.config.listen_client.iter().filter(|(_, kind)| *kind != ListenerKind::Metrics);
         let client = client_urls.map(|(url, _)| ("client", ports.demands_of_client_url(url), None));

@@ -151,10 +151,10 @@ pub(crate) fn in_place(file: &Verified) -> Result<Box<dyn InPlace + '_>, Failure
         .ok_or_else(|| Failure::new(format_args!("a backup of the model {} does not fit here", file.model())))
 }
 
-/// The options of a keyspace in a backup, without one that members no longer accept.
+/// The options of a keyspace in a backup, without one that members no longer accept. Its ports open only once it has its data.
 fn options_of(entry: &Entry) -> BTreeMap<String, String> {
     let mut options = entry.options.clone();
-    options.remove(RETIRED_OPTION);
+    options.retain(|name, _| name != RETIRED_OPTION && !keyspaces::ports::is_port_option(name));
     options
 }
 

@@ -14,6 +14,7 @@ mod chosen;
 mod cut_off;
 mod one_keyspace;
 mod planted;
+mod ports;
 mod prefix;
 pub mod remote;
 mod session;
@@ -51,6 +52,8 @@ pub struct Options {
     pub recreates_leased_keys: bool,
     /// Limits the restore of one keyspace to some of its keys.
     pub prefix: Option<Prefix>,
+    /// The port of a keyspace that is restored under another name.
+    pub copy_port: Option<u16>,
     /// Whether work that was open goes on at once, and is not held in doubt.
     pub resumes_open_work: bool,
     /// Whether it is an exercise even if the cluster has the id of the one that was backed up. With another id it always counts as one.
@@ -69,6 +72,7 @@ impl Options {
             bump_revision: None,
             recreates_leased_keys: false,
             prefix: None,
+            copy_port: None,
             resumes_open_work: false,
             is_drill: false,
             is_first_start: false,

@@ -16,7 +16,7 @@ use report::failure::{Failure, Outcome};
 use report::output;
 use serde_json::Value;
 
-use crate::{Chosen, Options, bump_of, catalog, prefix, version, warn_of_cut_off};
+use crate::{Chosen, Options, bump_of, catalog, ports, prefix, version, warn_of_cut_off};
 
 struct Driver<'a> {
     cluster: Client,
@@ -30,6 +30,8 @@ struct Driver<'a> {
     options: &'a Options,
     /// The file in the current directory that has the earlier state, once it is written.
     saved: Option<String>,
+    /// A copy, once it has the port of [`Options::copy_port`].
+    opened: Option<KeyspaceInfo>,
 }
 
 /// Restores the keyspace `name`, or those of its keys that [`Options::prefix`] names.
@@ -60,13 +62,20 @@ pub fn restore_keyspace<'a>(
         if entry.name == SYSTEM {
             version::check_system_fits(&cluster, &manifest).await?;
         }
-        let mut driver = Driver { cluster, manifest, entry, file, present, bump, options, saved: None };
+        let mut driver =
+            Driver { cluster, manifest, entry, file, present, bump, options, saved: None, opened: None };
         for step in steps {
             driver.carry_out(step).await.inspect_err(|_| driver.warn_if_begun())?;
         }
-        let Driver { entry, file, .. } = driver;
+        let Driver { cluster, entry, file, opened, .. } = driver;
         warn_of_cut_off(client, &entry.name).await;
         file.report_data(client, &format!("restored {}", entry.name), Some(&entry.name))?;
+        match (place, present) {
+            (Place::Copy(_), _) => opened.map_or(Ok(()), |copy| client::ports::report(client, &copy))?,
+            // The data goes back in time. Where clients reach it does not.
+            (Place::Over, Some(found)) => ports::reopen(&cluster, name, &found.options, options).await?,
+            _ => ports::reopen(&cluster, name, &entry.options, options).await?,
+        }
         directory::conclude(client, "the keyspace was restored, but is partial", &entry.named_gaps())
     })
 }
@@ -90,7 +99,7 @@ impl Driver<'_> {
                 catalog::delete(&self.cluster, &name).await
             }
             Step::HideSystem => catalog::hide_system(&self.cluster).await,
-            Step::Create => self.create(&self.entry, self.bump).await,
+            Step::Create => self.create(&self.entry.clone(), self.bump).await,
             Step::Fill => self.fill(&self.entry, self.bump).await,
             Step::Replace(method) => self.replace(&client, method).await,
             Step::ReleaseSystem => {
@@ -147,10 +156,17 @@ impl Driver<'_> {
     }
 
     /// A keyspace that this has created and cannot fill is deleted again.
-    async fn create(&self, entry: &Entry, bump: Bump) -> Result<(), Failure> {
+    async fn create(&mut self, entry: &Entry, bump: Bump) -> Result<(), Failure> {
         catalog::check_placement(&self.cluster, entry).await?;
         let is_new = catalog::create(&self.cluster, entry, &self.file).await?;
-        let filled = self.fill(entry, bump).await;
+        let filled = async {
+            // Before the data, so that a port in use is refused at once.
+            if let Some(number) = self.options.copy_port {
+                self.opened = Some(ports::open_for_copy(&self.cluster, entry, number).await?);
+            }
+            self.fill(entry, bump).await
+        };
+        let filled = filled.await;
         if filled.is_err() && is_new && catalog::delete(&self.cluster, &entry.name).await.is_err() {
             output::warning(format_args!("the keyspace {} holds only a part of its data", entry.name));
         }

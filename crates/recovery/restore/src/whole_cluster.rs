@@ -13,7 +13,7 @@ use report::failure::Failure;
 use report::output;
 
 use crate::session::Session;
-use crate::{Options, bump_of, catalog, version};
+use crate::{Options, bump_of, catalog, ports, version};
 
 struct Driver<'a> {
     core: ClusterRestore,
@@ -97,7 +97,13 @@ impl Driver<'_> {
                 let Some(manifest) = self.manifest else { return Ok(()) };
                 catalog::record_fork(&cluster, manifest, has_system(backup), self.options).await
             }
-            Step::AdmitUsers => self.session.finish(self.auth).await,
+            Step::AdmitUsers => {
+                // Last, so that no client sees half of the data; and within this step, so that a resumed restore opens them too.
+                for (entry, _) in backup {
+                    ports::reopen(&cluster, &entry.name, &entry.options, self.options).await?;
+                }
+                self.session.finish(self.auth).await
+            }
         }
     }
 

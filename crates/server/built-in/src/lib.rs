@@ -7,6 +7,7 @@ mod etcd_history;
 mod gateway_port;
 mod gossip_port;
 mod held_renewals;
+mod memcached;
 mod models;
 mod monitoring;
 pub mod options;

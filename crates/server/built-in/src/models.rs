@@ -88,8 +88,13 @@ fn start_redis(shared: &RedisPorts, context: &Context, setup: &mut Setup) -> Fro
     setup
         .routes
         .extend(Arc::new(admin::RdbRoutes { host: host.clone(), keyspaces: keyspaces.clone() }).routes());
+    let memcached = Arc::new(crate::memcached::OnDemand::default());
+    setup.collectors.push(memcached.clone());
     Frontend {
-        serve_port: Box::new(move |_, keyspace, listeners, tasks| ports.serve(keyspace, listeners, tasks)),
+        serve_port: Box::new(move |context, keyspace, listeners, tasks| match keyspace {
+            memcached_port::KEYSPACE => memcached.serve(context, listeners, tasks),
+            _ => ports.serve(keyspace, listeners, tasks),
+        }),
         importer: Some(Arc::new(RedisImporter { host: host.clone(), keyspaces: keyspaces.clone() })),
     }
 }

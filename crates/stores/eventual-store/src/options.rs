@@ -83,6 +83,7 @@ impl Options {
                     let bytes = value.parse().ok().filter(|bytes| *bytes > 0);
                     quota_bytes = Some(bytes.ok_or_else(|| refusal("a positive number of bytes"))?);
                 }
+                _ if keyspaces::ports::is_port_option(name) => {}
                 _ => return Err(format!("the model eventual has no option {name:?}")),
             }
         }

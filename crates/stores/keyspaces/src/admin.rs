@@ -65,6 +65,7 @@ impl Keyspaces {
                     }
                     let room = budget::disk::admit(spec.shards as u64 * NEW_SHARD_BYTES);
                     room.map_err(|shortage| KeyspaceError::Unavailable(shortage.cause))?;
+                    self.check_new_ports(catalog, &next, name)?;
                     self.check_placed(spec, &next).map(|()| next)
                 })
                 .await?;
@@ -126,6 +127,7 @@ impl Keyspaces {
                 self.check_spec(&spec)?;
                 let next = seen.update(name, update)?;
                 self.check_placed(&spec, &next)?;
+                self.check_new_ports(&seen.catalog, &next, name)?;
                 if self.replace_catalog(generation, &next).await? {
                     return Ok(());
                 }
@@ -263,6 +265,7 @@ impl Keyspaces {
         if let Some((zone, Err(rule))) = spec.leader_zone.as_ref().map(|zone| (zone, check_zone(zone))) {
             return invalid(format!("invalid zone {zone:?}: {rule}"));
         }
+        self.check_port_options(spec)?;
         model.check(spec).map_err(KeyspaceError::Invalid)
     }
 

@@ -33,6 +33,8 @@ pub struct Settings {
     pub models: Vec<Arc<dyn Model>>,
     /// This member's advertised `--listen` ports.
     pub addresses: Vec<ListenerAddress>,
+    /// The number of each TCP port in this member's configuration, with its purpose.
+    pub listened: Vec<(String, u16)>,
     /// This member's `--zone`. A member that has one creates the catalog.
     pub zone: Option<String>,
     /// The quota of a keyspace without one of its own; 0 is none.
@@ -60,6 +62,8 @@ pub(crate) struct Shared {
     /// Tells the host that there is a repair to run.
     pub(crate) wake_host: Notify,
     pub(crate) wake_reconciler: Notify,
+    /// What this member publishes about the catalog's ports; `None` until it has tried to open them.
+    pub(crate) port_rows: Mutex<Option<Vec<ListenerAddress>>>,
     pub(crate) reports: Mutex<Reports>,
     pub(crate) census: Mutex<Census>,
     /// A probe that hangs holds only this.
@@ -155,6 +159,7 @@ impl Keyspaces {
             slowdown: AtomicU32::new(1),
             wake_host,
             wake_reconciler,
+            port_rows: Mutex::default(),
             reports,
             census,
             disk_health,

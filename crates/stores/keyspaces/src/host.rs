@@ -556,7 +556,9 @@ async fn first_failure(replicas: &BTreeMap<GroupId, Hosted>) -> (GroupId, NodeEr
 /// The options that a replica reads only when it starts.
 fn start_options(keyspace: &Keyspace) -> BTreeMap<String, String> {
     let mut options = keyspace.options.clone();
-    options.retain(|name, _| name != QUOTA_OPTION && name != RESTORING_OPTION);
+    options.retain(|name, _| {
+        name != QUOTA_OPTION && name != RESTORING_OPTION && !crate::ports::is_port_option(name)
+    });
     options
 }
 

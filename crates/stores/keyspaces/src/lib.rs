@@ -55,6 +55,7 @@ mod model;
 mod observe;
 mod placement;
 mod planted;
+mod port_changes;
 mod power_cut;
 mod reconciler;
 mod records;
@@ -89,6 +90,7 @@ pub use group::RunningGroup;
 pub use keyspace_catalog::memory_only::{
     CONFIG_APPLIED_OPTION, DURABILITY_OPTION, SAVED_CONFIG_OPTION, is_memory_only, is_recorded_option,
 };
+pub use keyspace_catalog::ports;
 pub use keyspace_catalog::{
     Action, Catalog, CatalogError, DEFAULT, EVENTUAL, Group, GroupId, Keyspace, ListenerAddress, Load,
     Member, Misfit, Mode, Move, MoveRequest, PlacementError, Plan, Reason, Replica, Ring, SHARDS_MAX, SYSTEM,

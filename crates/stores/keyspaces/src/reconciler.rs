@@ -146,7 +146,7 @@ async fn publish_self(
     glance: &Observation,
 ) -> Result<bool, KeyspaceError> {
     let (me, settings) = (keyspaces.default_store().id(), &keyspaces.0.settings);
-    let next = glance.catalog.with_addresses(me, &settings.addresses).with_zone(me, settings.zone.as_deref());
+    let next = keyspaces.with_own_addresses(&glance.catalog).with_zone(me, settings.zone.as_deref());
     let next = next.with_rows();
     let is_due = next != glance.catalog && glance.members.iter().any(|member| member.id == me);
     if is_due {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use keyspace_catalog::memory_only::{is_memory_only, is_recorded_option};
+use keyspace_catalog::ports::is_port_option;
 use keyspace_catalog::{SYSTEM, Spec};
 
 use crate::model::{QUOTA_OPTION, RESTORING_OPTION};
@@ -39,13 +40,14 @@ impl Setting {
     /// The keyspace's size limit.
     pub const QUOTA: Setting = Setting { name: QUOTA_OPTION, values: Values::Number("bytes") };
 
-    /// Checks that each option of `spec` is among `settings`, with a valid value.
+    /// Checks that each option of `spec` is among `settings`, with a valid value. Those for ports are left to the catalog.
     ///
     /// # Errors
     /// What is wrong, for the operator.
     pub fn check_all(settings: &[Setting], spec: &Spec) -> Result<(), String> {
         let options =
             spec.options.iter().filter(|(name, _)| spec.name != SYSTEM || *name != RESTORING_OPTION);
+        let options = options.filter(|(name, _)| !is_port_option(name));
         for (name, value) in
             options.filter(|(name, _)| !(is_recorded_option(name) && is_memory_only(&spec.options)))
         {

@@ -156,7 +156,7 @@ impl Model for RedisModel {
         }
         if spec.name == "memcached" && spec.options.contains_key(Self::AUTH_OPTION) {
             return Err(
-                "auth guards only Redis ports; use --listen 'memcached=ADDRESS?auth=required'".to_owned()
+                "auth guards only Redis ports; use --set port-auth=required, or --listen 'memcached=ADDRESS?auth=required'".to_owned()
             );
         }
         for option in [Self::COMMAND_BYTES_OPTION, Self::ITEM_BYTES_OPTION] {
@@ -268,6 +268,7 @@ impl ReplicaHandle for Shard {
 /// The options that a replica or its front-end reads only when it starts.
 fn start_options(keyspace: &Keyspace) -> BTreeMap<String, String> {
     let mut options = keyspace.options.clone();
+    options.retain(|name, _| !keyspaces::ports::is_port_option(name));
     options.remove(RedisModel::AUTH_OPTION);
     options.remove(RedisModel::CLUSTER_OPTION);
     options.remove(RedisModel::FOLLOWER_VERSION_OPTION);

@@ -55,7 +55,8 @@ pub const SETTINGS: &[Setting] = &[
 /// A value is invalid, or two contradict each other. The message repeats no secret.
 pub fn parse(options: &BTreeMap<String, String>) -> Result<Settings, String> {
     let mut settings = Settings::default();
-    options.iter().try_for_each(|(name, value)| set(&mut settings, name, value))?;
+    let mut own = options.iter().filter(|(name, _)| !keyspaces::ports::is_port_option(name));
+    own.try_for_each(|(name, value)| set(&mut settings, name, value))?;
     let (min, max) = (settings.timeout_ms_min, settings.timeout_ms_max);
     if min > max {
         return Err(format!("{MIN_SESSION_TIMEOUT} ({min}) is above {MAX_SESSION_TIMEOUT} ({max})"));

@@ -13,6 +13,7 @@ pub mod eventual;
 mod failover;
 pub mod members;
 pub mod placement;
+pub mod ports;
 pub mod proto;
 pub mod session;
 pub mod srv;

@@ -36,7 +36,7 @@ pub struct CreateRequest {
     /// The zone in which its leaders should be.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader_zone: Option<String>,
-    /// Settings that the model defines, such as `quota-bytes`.
+    /// Settings that the model defines, such as `quota-bytes`, and those for its ports, such as `port`.
     #[serde(default)]
     pub options: BTreeMap<String, String>,
 }
@@ -91,6 +91,36 @@ pub struct KeyspaceInfo {
     pub groups: Vec<GroupInfo>,
     /// The ports that members advertise for it.
     pub addresses: Vec<AddressInfo>,
+    /// The ports that are only its Sentinels.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sentinel_addresses: Vec<AddressInfo>,
+    /// Where a port of its options is not open as they say.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unopened_ports: Vec<UnopenedPort>,
+}
+
+/// A port that a keyspace's options ask for, and that one member has not opened.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "KeyspaceUnopenedPort")]
+pub struct UnopenedPort {
+    /// The member.
+    pub member: MemberName,
+    /// Whether it is Sentinel's port.
+    pub sentinel: bool,
+    /// `unbound`: the member cannot listen, and goes on trying. `pending`: it has not tried yet. `overridden`: its `--listen` has that port.
+    #[schemars(extend("enum" = ["unbound", "pending", "overridden"]))]
+    pub state: String,
+    /// The same in words, with the reason.
+    pub cause: String,
+}
+
+impl UnopenedPort {
+    /// The state of a port that the member cannot listen on.
+    pub const UNBOUND: &str = "unbound";
+    /// The state of a port that the member has not tried to open.
+    pub const PENDING: &str = "pending";
+    /// The state of a port that the member serves by its `--listen`.
+    pub const OVERRIDDEN: &str = "overridden";
 }
 
 /// A group, as the member that answers knows it: from its own replica, or else from the catalog.

@@ -34,6 +34,9 @@ pub struct RestoreArgs {
     /// Restore --keyspace as a new keyspace with this name, in which nothing expires
     #[arg(long = "as", value_name = "NAME", conflicts_with_all = ["replace", "follow"])]
     copy: Option<String>,
+    /// With --as, open this port for the copy, which otherwise has none
+    #[arg(long, value_name = "N", requires = "copy", value_parser = clap::value_parser!(u16).range(1..))]
+    port: Option<u16>,
     /// Restore --keyspace over what it holds now, which is first saved to a file in this directory
     #[arg(long, conflicts_with = "follow")]
     replace: bool,
@@ -70,6 +73,7 @@ pub async fn run(
         at,
         before,
         copy,
+        port,
         replace,
         prefix,
         dry_run,
@@ -95,6 +99,7 @@ pub async fn run(
     }
     let options = Options {
         is_drill: *drill,
+        copy_port: *port,
         resumes_open_work: import.resume_open_work,
         bump_revision: import.bump_revision,
         recreates_leased_keys: *recreate_leased_keys,

@@ -6,6 +6,7 @@ use std::io::{self, IsTerminal};
 use clap::{Args, Subcommand};
 use consensus_dispatch::ProtocolName;
 use http::Method;
+use keyspaces::ports::{PORT_OPTION, SENTINEL_PORT_OPTION, is_port_option};
 use keyspaces::{EVENTUAL, QUOTA_OPTION};
 use migrate::{RedisConfig, ZookeeperConfig};
 use redis_store::RedisModel;
@@ -38,7 +39,7 @@ pub enum KeyspaceCommand {
         #[arg(value_parser = parse_name)]
         name: String,
     },
-    /// Change a keyspace's quota, replicas, leader zone or options
+    /// Change a keyspace's ports, quota, replicas, leader zone or options
     Update(UpdateArgs),
     /// Show pending moves with their reasons, or those that a drain would cause, and the load of each shard
     Plan(PlanArgs),
@@ -83,6 +84,12 @@ pub struct CreateArgs {
     /// Its data model: etcd, redis, zookeeper or eventual [default: etcd]
     #[arg(long)]
     model: Option<String>,
+    /// Open this port for it on every member, with the client port's hosts, TLS and logins; members that share a machine take the next numbers
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    port: Option<u16>,
+    /// For the model redis: also open a port that is only a Sentinel, for the clients that need one
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    sentinel_port: Option<u16>,
     /// Its consensus protocol [default: the cluster's; zab for the model zookeeper]
     #[arg(long, value_name = "PROTOCOL", value_parser = protocol::parser())]
     consensus: Option<ProtocolName>,
@@ -167,6 +174,8 @@ async fn create(client: &Client, args: &CreateArgs) -> Outcome {
     let (model, config) = args.config()?.unzip();
     let options = [
         (QUOTA_OPTION, args.quota.map(|bytes| bytes.to_string())),
+        (PORT_OPTION, args.port.map(|number| number.to_string())),
+        (SENTINEL_PORT_OPTION, args.sentinel_port.map(|number| number.to_string())),
         (RedisModel::DURABILITY_OPTION, args.durability.clone()),
         (RedisModel::READS_OPTION, args.reads.clone()),
         (RedisModel::SHARDS_OPTION, (args.shards == Some(Shards::Auto)).then(|| "auto".to_owned())),
@@ -204,13 +213,15 @@ async fn create(client: &Client, args: &CreateArgs) -> Outcome {
         config.apply(&client.in_keyspace(&args.name)).await.map_err(|failure| failure.next(advice))?;
         json["config"] = serde_json::json!(config);
     }
-    if client.json {
-        return output::json(&json);
+    let KeyspaceInfo { name, model, consensus, .. } = &created;
+    match client.json {
+        true => output::json(&json)?,
+        false => {
+            output::line(format_args!("created keyspace {name} (model {model}, consensus {consensus})"))?
+        }
     }
-    output::line(format_args!(
-        "created keyspace {} (model {}, consensus {})",
-        created.name, created.model, created.consensus
-    ))
+    let has_ports = request.options.keys().any(|option| is_port_option(option));
+    if has_ports { client::ports::report(client, &created) } else { Ok(()) }
 }
 
 async fn list(client: &Client) -> Outcome {
@@ -247,10 +258,13 @@ async fn show(client: &Client, name: &str) -> Outcome {
     lines.extend(replicas.map(|replicas| format!("replicas: {replicas}")));
     lines.extend(leader_zone.as_ref().map(|zone| format!("leader zone: {zone}")));
     lines.extend(options.iter().map(|(name, value)| format!("{name}: {value}")));
-    for port in addresses {
-        let scheme = if port.tls { "tls://" } else { "" };
-        lines.push(format!("port on {}: {scheme}{}", port.member.label(), port.address));
+    for (kind, addresses) in [("port", addresses), ("Sentinel's port", &keyspace.sentinel_addresses)] {
+        for port in addresses {
+            let scheme = if port.tls { "tls://" } else { "" };
+            lines.push(format!("{kind} on {}: {scheme}{}", port.member.label(), port.address));
+        }
     }
+    lines.extend(keyspace.unopened_ports.iter().map(client::ports::describe));
     if model == EVENTUAL {
         let ring = Target::open(&client.in_keyspace(name)).await;
         let members =

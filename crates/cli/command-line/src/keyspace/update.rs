@@ -6,6 +6,7 @@ use client::Client;
 use client::placement::failure;
 use http::Method;
 use keyspaces::QUOTA_OPTION;
+use keyspaces::ports::{PORT_OPTION, SENTINEL_PORT_OPTION, is_port_option};
 use migrate::ZookeeperConfig;
 
 use super::command::{parse_name, parse_zone};
@@ -18,6 +19,18 @@ pub struct UpdateArgs {
     /// The keyspace
     #[arg(value_parser = parse_name)]
     name: String,
+    /// Open this port for it on every member, in place of the one that it has; members that share a machine take the next numbers
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    port: Option<u16>,
+    /// Close that port, and Sentinel's
+    #[arg(long, conflicts_with_all = ["port", "sentinel_port"])]
+    no_port: bool,
+    /// For the model redis: open or move the port that is only a Sentinel
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    sentinel_port: Option<u16>,
+    /// Close Sentinel's port
+    #[arg(long, conflicts_with = "sentinel_port")]
+    no_sentinel_port: bool,
     /// Its size limit, such as 512MiB
     #[arg(long, value_name = "SIZE", value_parser = report::size::parse)]
     quota: Option<u64>,
@@ -51,6 +64,12 @@ pub async fn run(client: &Client, args: &UpdateArgs) -> Outcome {
         return Err(Failure::new("--from-config updates only keyspaces of the model zookeeper"));
     }
     let config = ZookeeperConfig::read(&args.from_config)?;
+    let ports = [
+        (PORT_OPTION, args.port, args.no_port),
+        (SENTINEL_PORT_OPTION, args.sentinel_port, args.no_sentinel_port),
+    ];
+    let ports = ports.into_iter().filter(|(_, number, closes)| number.is_some() || *closes);
+    let ports = ports.map(|(option, number, _)| (option.to_owned(), number.map(|number| number.to_string())));
     let set = config
         .options
         .clone()
@@ -61,7 +80,7 @@ pub async fn run(client: &Client, args: &UpdateArgs) -> Outcome {
     let request = UpdateRequest {
         replicas: args.replicas,
         leader_zone: args.leader_zone.clone().or(args.no_leader_zone.then(String::new)),
-        options: args.reset.iter().map(|option| (option.clone(), None)).chain(set).collect(),
+        options: args.reset.iter().map(|option| (option.clone(), None)).chain(set).chain(ports).collect(),
     };
     let moves = request.replicas.is_some() || request.leader_zone.is_some();
     if !moves && request.options.is_empty() {
@@ -70,7 +89,7 @@ pub async fn run(client: &Client, args: &UpdateArgs) -> Outcome {
         let options: String =
             settings.iter().map(|(option, values)| format!(", --set {option}=({values})")).collect();
         return Err(Failure::new("nothing to change")
-            .next(format_args!("one of --quota, --replicas, --leader-zone{options}")));
+            .next(format_args!("one of --port, --quota, --replicas, --leader-zone{options}")));
     }
     let patient = client.with_timeout(CHANGE_TIMEOUT);
     let updated: KeyspaceInfo = patient.api_send(Method::PATCH, &path, &request).await.map_err(failure)?;
@@ -78,11 +97,14 @@ pub async fn run(client: &Client, args: &UpdateArgs) -> Outcome {
     if has_files {
         json["config"] = config.report();
     }
-    if client.json {
-        return output::json(&json);
-    }
     let hint = if moves { "; `althing keyspace plan` shows the moves that are left" } else { "" };
-    output::line(format_args!("updated keyspace {name}{hint}"))
+    match client.json {
+        true => output::json(&json)?,
+        false => output::line(format_args!("updated keyspace {name}{hint}"))?,
+    }
+    // Ports that remain after one was closed are listed too: those of --listen stay open.
+    let changes_ports = request.options.keys().any(|option| is_port_option(option));
+    if changes_ports { client::ports::report(client, &updated) } else { Ok(()) }
 }
 
 pub(super) fn parse_option(text: &str) -> Result<(String, String), &'static str> {

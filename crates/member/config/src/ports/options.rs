@@ -42,6 +42,10 @@ impl PortOptions {
         Ok(options)
     }
 
+    pub(super) fn with_auth(auth: PortAuth) -> PortOptions {
+        PortOptions { auth, ..PortOptions::default() }
+    }
+
     pub(super) fn has_certificate(&self) -> bool {
         self.cert_file.is_some()
     }

@@ -71,6 +71,8 @@ impl Watch {
         log_changes(&changed);
         self.was_ready |= unready.is_none();
         let unready = unready.or_else(|| self.context.health.state().unserved.values().next().cloned());
+        let is_opening = self.context.keyspaces.is_opening_ports();
+        let unready = unready.or_else(|| is_opening.then(|| "the member is opening its ports".to_owned()));
         let unready = unready.or_else(|| self.context.health.state().unserved_ring.clone());
         let unready = unready.or_else(|| budget::withdrawal::cause().map(|shortage| shortage.cause));
         self.context.health.state().of_replicas = summarized(conditions);

@@ -1,7 +1,7 @@
 //! Keeps each keyspace as closed as its own ports, on every other way to it.
 //!
 //! ```text
-//!   routes (`routes`) ─────────┐                 ┌── this member's --listen
+//!   routes (`routes`) ─────────┐                 ┌── this member's --listen, and the catalog's ports
 //!                              ├──▶ Guard ◀──────┤
 //!   etcd's API, with a header ─┘                 └── other members' ports, from the catalog (`ports`)
 //! ```

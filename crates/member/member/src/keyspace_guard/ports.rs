@@ -51,7 +51,8 @@ pub(crate) fn effective(mut demands: PortDemands, keyspace: &Keyspace) -> PortDe
 
 /// The keyspaces that the member `me` must guard. `default` and `system` are not among them: the client port is their own.
 pub(super) fn closed(ports: &Ports, catalog: &Catalog, me: NodeId) -> ClosedKeyspaces {
-    let (own, others) = (own(ports), of_others(catalog, me));
+    let ports = ports.with_catalog(catalog);
+    let (own, others) = (own(&ports), of_others(catalog, me));
     let mut closed = ClosedKeyspaces::new();
     for keyspace in catalog.keyspaces().iter().filter(|keyspace| keyspace.name != SYSTEM) {
         let name = keyspace.name.as_str();

@@ -3,6 +3,7 @@
 mod load;
 mod moves;
 mod placement;
+mod ports;
 mod reshard;
 mod routes;
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use consensus_dispatch::ProtocolNumber;
 use etcd_machine::Need;
 use http::{Method, Request, StatusCode};
+use keyspaces::ports::{SENTINEL_SUFFIX, is_port_option};
 use keyspaces::{
     Catalog, CatalogError, DEFAULT, ETCD, GroupId, Keyspace, KeyspaceError, Keyspaces, Spec, Update,
 };
@@ -16,6 +17,7 @@ use serving::routes::{
 };
 use types::NodeId;
 
+use super::ports;
 use crate::openapi;
 use api_types::fork::{RESTORED_PATH, Restored, SOURCE_PARAMETER};
 use api_types::keyspace::{
@@ -89,7 +91,14 @@ impl KeyspaceRoutes {
         let spec = self.spec(json::read(request.into_body()).await?)?;
         let created = self.keyspaces.create(&spec).await.map_err(refusal)?;
         caller.audit(format_args!("created the keyspace {}", spec.name));
-        Ok(json::response(StatusCode::CREATED, &self.describe(&self.keyspaces.catalog(), &created.keyspace)))
+        let catalog = match created.keyspace.ports().next() {
+            Some(_) => {
+                self.keyspaces.await_ports(&spec.name).await;
+                Arc::new(self.keyspaces.stored_catalog().map_err(refusal)?.1)
+            }
+            None => self.keyspaces.catalog(),
+        };
+        Ok(json::response(StatusCode::CREATED, &self.describe(&catalog, &created.keyspace)))
     }
 
     async fn update(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
@@ -106,6 +115,9 @@ impl KeyspaceRoutes {
         self.keyspaces.update(&name, &update).await.map_err(refusal)?;
         let update = Update { options: keyspaces::hide_secrets(&update.options), ..update };
         caller.audit(format_args!("updated the keyspace {name}: {update:?}"));
+        if update.options.keys().any(|option| is_port_option(option)) {
+            self.keyspaces.await_ports(&name).await;
+        }
         Ok(json::ok(&self.show(&name).await?))
     }
 
@@ -148,6 +160,7 @@ impl KeyspaceRoutes {
         self.keyspaces.announce_deletion(name, caller.name()).await;
         self.keyspaces.delete(name).await.map_err(refusal)?;
         caller.audit(format_args!("deleted the keyspace {name}"));
+        self.keyspaces.await_ports(name).await;
         Ok(json::ok(&serde_json::json!({ "deleted": name })))
     }
 
@@ -206,7 +219,14 @@ impl KeyspaceRoutes {
     fn describe(&self, catalog: &Catalog, keyspace: &Keyspace) -> KeyspaceInfo {
         let model = self.keyspaces.model(&keyspace.model);
         let settings = model.map(|model| model.settings()).unwrap_or_default();
-        let advertised = catalog.addresses().iter().filter(|address| address.listener == keyspace.name);
+        let settings = settings.iter().map(|it| (it.name.to_owned(), it.values.to_string()));
+        let port_settings = keyspaces::ports::settings(&keyspace.name, &keyspace.model);
+        let mut options = match model {
+            Some(model) => model.shown_options(keyspace),
+            None => keyspaces::hide_secrets(&keyspace.options),
+        };
+        options.extend(keyspace.options.clone().into_iter().filter(|(name, _)| is_port_option(name)));
+        let members = self.host.members();
         KeyspaceInfo {
             name: keyspace.name.clone(),
             model: keyspace.model.clone(),
@@ -217,19 +237,18 @@ impl KeyspaceRoutes {
             state: if keyspace.is_ready() { "ready" } else { "creating" }.to_owned(),
             replicas: keyspace.replicas,
             leader_zone: keyspace.leader_zone.clone(),
-            options: match model {
-                Some(model) => model.shown_options(keyspace),
-                None => keyspaces::hide_secrets(&keyspace.options),
-            },
-            settings: settings.iter().map(|it| (it.name.to_owned(), it.values.to_string())).collect(),
-            groups: (0..keyspace.groups.len()).map(|shard| self.describe_shard(keyspace, shard)).collect(),
-            addresses: advertised
-                .map(|it| AddressInfo {
-                    member: self.member(it.member),
-                    address: it.address.clone(),
-                    tls: it.is_tls,
-                })
+            options,
+            settings: settings
+                .chain(port_settings.map(|(name, values)| (name.to_owned(), values.to_owned())))
                 .collect(),
+            groups: (0..keyspace.groups.len()).map(|shard| self.describe_shard(keyspace, shard)).collect(),
+            addresses: ports::addresses(catalog, &keyspace.name, &members),
+            sentinel_addresses: ports::addresses(
+                catalog,
+                &format!("{}{SENTINEL_SUFFIX}", keyspace.name),
+                &members,
+            ),
+            unopened_ports: ports::unopened(catalog, keyspace, &members),
         }
     }
 
@@ -252,6 +271,8 @@ impl KeyspaceRoutes {
             settings: Default::default(),
             groups: vec![self.describe_group(GroupId(0))],
             addresses,
+            sentinel_addresses: Vec::new(),
+            unopened_ports: Vec::new(),
         }
     }
 
