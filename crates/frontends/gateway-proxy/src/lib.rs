@@ -33,6 +33,7 @@ mod reporter;
 mod routing;
 mod server;
 mod socket;
+mod spelt_writes;
 mod spool;
 mod stats;
 mod upstream;

@@ -36,27 +36,38 @@ impl ReadLimit {
     pub(crate) fn release(&mut self) {
         self.large_buffer = None;
     }
-}
 
-impl Hooks for ReadLimit {
-    fn poll_read(
+    #[inline(never)]
+    fn poll_large_read(
         &mut self,
         stream: Pin<&mut impl AsyncRead>,
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let ReadLimit { pool, large_buffer } = self;
-        if let Some(pool) =
-            pool.as_ref().filter(|_| buf.remaining() > SMALL_READ_BYTES_MAX && large_buffer.is_none())
-        {
-            *large_buffer = pool.try_reserve(LARGE_BUFFER_BYTES);
-            if large_buffer.is_none() {
+        if let Some(pool) = self.pool.as_ref().filter(|_| self.large_buffer.is_none()) {
+            self.large_buffer = pool.try_reserve(LARGE_BUFFER_BYTES);
+            if self.large_buffer.is_none() {
                 let mut start = ReadBuf::new(buf.initialize_unfilled_to(SMALL_READ_BYTES_MAX));
                 ready!(stream.poll_read(cx, &mut start))?;
                 let count = start.filled().len();
                 buf.advance(count);
                 return Poll::Ready(Ok(()));
             }
+        }
+        stream.poll_read(cx, buf)
+    }
+}
+
+impl Hooks for ReadLimit {
+    #[inline]
+    fn poll_read(
+        &mut self,
+        stream: Pin<&mut impl AsyncRead>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if buf.remaining() > SMALL_READ_BYTES_MAX {
+            return self.poll_large_read(stream, cx, buf);
         }
         stream.poll_read(cx, buf)
     }

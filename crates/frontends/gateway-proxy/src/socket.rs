@@ -110,6 +110,7 @@ impl State {
         while !self.deferred.is_empty() && self.failure.is_none() {
             match ready!(self.stream.half().poll_write(cx, &self.deferred)) {
                 Ok(0) => self.failure = Some(io::ErrorKind::WriteZero),
+                Ok(count) if count == self.deferred.len() => break,
                 Ok(count) => drop(self.deferred.drain(..count)),
                 Err(error) => self.failure = Some(error.kind()),
             }
@@ -148,6 +149,19 @@ impl Socket {
     pub(crate) fn handle(&self) -> SocketHandle {
         SocketHandle(Arc::downgrade(&self.state))
     }
+
+    #[inline(never)]
+    fn poll_receive(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let before = buf.filled().len();
+        let polled = Pin::new(&mut self.reader).poll_read(cx, buf);
+        // A read that has run out of tokio's budget waits without leaving a waker.
+        self.waiting = (polled.is_pending() && coop::has_budget_remaining()).then(|| cx.waker().clone());
+        ready!(polled)?;
+        // The kernel reports a reset once. If a write took that report, the reset would pass for an orderly end.
+        let is_reset =
+            buf.filled().len() == before && lock(&self.state).failure == Some(io::ErrorKind::ConnectionReset);
+        Poll::Ready(if is_reset { Err(io::ErrorKind::ConnectionReset.into()) } else { Ok(()) })
+    }
 }
 
 impl SocketHandle {
@@ -174,20 +188,13 @@ impl Drop for Socket {
 
 impl AsyncRead for Socket {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let (Socket { reader, waiting, state }, before) = (self.get_mut(), buf.filled().len());
         // hyper asks several times a request. The runtime still has the waker for as long as the socket is not readable.
-        let is_readable = || AsRef::<TcpStream>::as_ref(reader).try_io(Interest::READABLE, || Ok(())).is_ok();
-        if waiting.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) && !is_readable() {
+        let is_readable =
+            || AsRef::<TcpStream>::as_ref(&self.reader).try_io(Interest::READABLE, || Ok(())).is_ok();
+        if self.waiting.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) && !is_readable() {
             return Poll::Pending;
         }
-        let polled = Pin::new(reader).poll_read(cx, buf);
-        // A read that has run out of tokio's budget waits without leaving a waker.
-        *waiting = (polled.is_pending() && coop::has_budget_remaining()).then(|| cx.waker().clone());
-        ready!(polled)?;
-        // The kernel reports a reset once. If a write took that report, the reset would pass for an orderly end.
-        let is_reset =
-            buf.filled().len() == before && lock(state).failure == Some(io::ErrorKind::ConnectionReset);
-        Poll::Ready(if is_reset { Err(io::ErrorKind::ConnectionReset.into()) } else { Ok(()) })
+        self.get_mut().poll_receive(cx, buf)
     }
 }
 
@@ -213,8 +220,8 @@ impl AsyncWrite for Socket {
                     sender.wake();
                 }
             });
+            state.deferred = Vec::with_capacity(count);
         }
-        state.deferred.reserve(count);
         slices.iter().for_each(|slice| state.deferred.extend_from_slice(slice));
         Poll::Ready(Ok(count))
     }

@@ -1,26 +1,46 @@
 //! The clock, locks and streams that the whole crate uses.
 
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::LazyLock;
-use std::time::Instant;
 
+use tokio::time::Sleep;
+use trace_spans::Tick;
 use types::Time;
 
 /// A connection, with or without TLS. Boxed, so that hyper is compiled only once.
 pub(crate) type Stream = Box<dyn serving::Stream>;
 
-sim_hooks::process_local! {
-    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+/// The bytes that a name may have. Looking one up costs less than comparing it with ranges.
+pub(crate) struct Alphabet([bool; 256]);
+
+impl Alphabet {
+    pub(crate) const fn alphanumeric_and(signs: &[u8]) -> Alphabet {
+        let mut table = [false; 256];
+        let mut index = 0;
+        while index < table.len() {
+            table[index] = (index as u8).is_ascii_alphanumeric();
+            index += 1;
+        }
+        index = 0;
+        while index < signs.len() {
+            table[signs[index] as usize] = true;
+            index += 1;
+        }
+        Alphabet(table)
+    }
+
+    pub(crate) fn has(&self, byte: u8) -> bool {
+        self.0[usize::from(byte)]
+    }
 }
 
-/// The monotonic time, as `balancing` takes it.
+/// The monotonic time, as `balancing` takes it. It is the spans' clock, so that one reading serves both.
 pub(crate) fn now() -> Time {
-    Time::default() + START.elapsed()
+    Time(Tick::now().0)
 }
 
-/// A time of [`now`]'s clock, as tokio's timers take it.
-pub(crate) fn instant(time: Time) -> tokio::time::Instant {
-    (*LazyLock::force(&START) + time.since(Time::default())).into()
+/// Sleeps until a time of [`now`]'s clock.
+pub(crate) fn sleep_until(time: Time) -> Sleep {
+    tokio::time::sleep(time.since(now()))
 }
 
 /// What one client controls: an IPv4 address, or a /64 of IPv6.

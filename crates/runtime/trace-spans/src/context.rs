@@ -93,16 +93,25 @@ impl Context {
     /// A new span of the same trace. While tracing is off it is the same span, since a new one would be a gap in the caller's trace.
     #[must_use]
     pub fn child(&self) -> Context {
-        let span_id = if recorder().is_enabled() { SpanId::random() } else { self.span_id };
-        Context { span_id, ..self.clone() }
+        Context { span_id: self.child_id(), ..self.clone() }
+    }
+
+    /// Only the id of such a [`child`](Context::child).
+    pub fn child_id(&self) -> SpanId {
+        if recorder().is_enabled() { SpanId::random() } else { self.span_id }
     }
 
     /// The `traceparent` that names this span.
     pub fn traceparent(&self) -> HeaderValue {
+        self.traceparent_of(self.span_id)
+    }
+
+    /// The `traceparent` that names another span of this trace.
+    pub fn traceparent_of(&self, span_id: SpanId) -> HeaderValue {
         let mut text = [b'-'; TRACEPARENT_BYTES];
         write_hex(&mut text[..2], &[0]);
         write_hex(&mut text[3..35], &self.trace_id.to_bytes());
-        write_hex(&mut text[36..52], &self.span_id.to_bytes());
+        write_hex(&mut text[36..52], &span_id.to_bytes());
         write_hex(&mut text[53..], &[self.flags]);
         header_value(text)
     }
@@ -187,12 +196,21 @@ fn trace_state(headers: &HeaderMap) -> Option<HeaderValue> {
     HeaderValue::try_from(text).ok().filter(|state| !state.is_empty())
 }
 
-/// Computes the digits instead of looking them up, so that the compiler can write many at once.
-#[inline]
+/// Inlined, so that the loop is unrolled for each known length.
+#[inline(always)]
 fn write_hex(out: &mut [u8], bytes: &[u8]) {
-    let digit = |nibble: u8| nibble + if nibble < 10 { b'0' } else { b'a' - 10 };
+    static PAIRS: [[u8; 2]; 256] = {
+        let digits = b"0123456789abcdef";
+        let mut pairs = [[0; 2]; 256];
+        let mut byte = 0;
+        while byte < pairs.len() {
+            pairs[byte] = [digits[byte >> 4], digits[byte & 15]];
+            byte += 1;
+        }
+        pairs
+    };
     for (pair, byte) in out.as_chunks_mut().0.iter_mut().zip(bytes) {
-        *pair = [digit(byte >> 4), digit(byte & 15)];
+        *pair = PAIRS[usize::from(*byte)];
     }
 }
 

@@ -28,6 +28,17 @@ impl Span {
         Span::new(service, name, Kind::Server)
     }
 
+    /// A gateway's request, whose start and ids the caller has already. End it with [`end_proxied`](Span::end_proxied).
+    #[inline]
+    pub fn proxied(start: Tick, context: Context, parent_id: Option<SpanId>) -> Span {
+        Span(recorder().is_enabled().then(|| {
+            let mut state = State::new("gateway", "no route", Kind::Server, start);
+            let detail = state.detail();
+            (detail.context, detail.parent_id) = (Some(context), parent_id);
+            state
+        }))
+    }
+
     /// A request that continues the trace and keeps the request id in its headers, if it has them.
     pub fn of_request(service: &'static str, name: &'static str, headers: &HeaderMap) -> Span {
         let mut span = Span::server(service, name);
@@ -48,7 +59,7 @@ impl Span {
 
     /// The root of a new trace, unless it is put [`below`](Span::below) another span.
     pub fn new(service: &'static str, name: &'static str, kind: Kind) -> Span {
-        Span(recorder().is_enabled().then(|| State::new(service, name, kind)))
+        Span(recorder().is_enabled().then(|| State::new(service, name, kind, Tick::now())))
     }
 
     /// Makes a new span the child of `parent`, if there is one.
@@ -119,9 +130,8 @@ impl Span {
 
     /// Ends the span of a gateway's request. An ordinary one that is not kept is recorded without being formatted.
     /// Returns the trace, if it is recorded.
-    pub fn end_proxied(&mut self, request: &ProxiedRequest<'_>) -> Option<TraceId> {
+    pub fn end_proxied(&mut self, end: Tick, request: &ProxiedRequest<'_>) -> Option<TraceId> {
         let state = self.0.as_mut()?;
-        let end = Tick::now();
         let own = state.observe(end.since(state.start));
         let has_failed = own.has_failed || request.attempts.iter().any(ProxiedAttempt::has_failed);
         // The sampler only hashes the two texts, so these stand for the name that is not yet joined.

@@ -37,8 +37,7 @@ pub(crate) struct Detail {
 }
 
 impl State {
-    pub(crate) fn new(service: &'static str, name: &'static str, kind: Kind) -> State {
-        let start = Tick::now();
+    pub(crate) fn new(service: &'static str, name: &'static str, kind: Kind, start: Tick) -> State {
         State { service, name, kind, start, is_quiet: false, queued_ns: 0, first_call: None, detail: None }
     }
 

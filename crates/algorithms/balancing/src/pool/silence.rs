@@ -56,6 +56,8 @@ pub(super) struct Unanswered {
     awaited: VecDeque<Sent>,
     /// The requests up to here were sent before the latest good answer.
     excused_upto: Sent,
+    /// How many of `awaited` that covers.
+    excused: usize,
     /// The youngest request that was answered well.
     newest_answered: Sent,
     failures: Option<Failures>,
@@ -79,19 +81,31 @@ pub(super) struct Baseline {
 }
 
 pub(super) fn overdue_after(typical_latency: Option<f64>) -> Duration {
-    Duration::from_secs_f64(typical_latency.unwrap_or(0.0) * OVERDUE_LATENCIES).max(OVERDUE_MIN)
+    let seconds = typical_latency.unwrap_or(0.0) * OVERDUE_LATENCIES;
+    if seconds <= OVERDUE_MIN.as_secs_f64() { OVERDUE_MIN } else { Duration::from_secs_f64(seconds) }
 }
 
 impl Unanswered {
     /// Threads read the clock before they take the pool's lock, so times may come slightly out of order.
     pub(super) fn add(&mut self, request: Sent) {
-        self.awaited.insert(self.awaited.partition_point(|other| *other < request), request);
+        if self.awaited.back().is_none_or(|newest| *newest < request) {
+            self.awaited.push_back(request);
+        } else {
+            self.awaited.insert(self.awaited.partition_point(|other| *other < request), request);
+        }
+        self.excused += usize::from(request <= self.excused_upto);
     }
 
+    /// Most answers come in order, so the oldest request is looked at before any search.
     pub(super) fn remove(&mut self, request: Sent) {
-        if let Ok(index) = self.awaited.binary_search(&request) {
-            self.awaited.remove(index);
-        }
+        let removed = match self.awaited.front() {
+            Some(oldest) if *oldest == request => self.awaited.pop_front(),
+            Some(oldest) if *oldest < request => {
+                self.awaited.binary_search(&request).ok().and_then(|index| self.awaited.remove(index))
+            }
+            _ => None,
+        };
+        self.excused -= usize::from(removed.is_some() && request <= self.excused_upto);
     }
 
     /// Records a good answer. Returns whether a younger request was answered first.
@@ -110,16 +124,22 @@ impl Unanswered {
     /// Nothing that has happened so far counts against the backend any more.
     pub(super) fn excuse(&mut self) {
         self.excused_upto = self.awaited.back().copied().unwrap_or_default();
+        self.excused = self.awaited.len();
         self.failures = None;
     }
 
     /// The age of the oldest request that counts.
     pub(super) fn silence(&self, now: Time) -> Duration {
-        self.awaited.get(self.excused()).map_or(Duration::ZERO, |(sent_at, _)| now.since(*sent_at))
+        self.awaited.get(self.excused).map_or(Duration::ZERO, |(sent_at, _)| now.since(*sent_at))
     }
 
     pub(super) fn overdue(&self, now: Time, after: Duration) -> usize {
-        self.awaited.partition_point(|(sent_at, _)| now.since(*sent_at) >= after)
+        let is_overdue = |(sent_at, _): &Sent| now.since(*sent_at) >= after;
+        if self.awaited.front().is_some_and(is_overdue) {
+            self.awaited.partition_point(is_overdue)
+        } else {
+            0
+        }
     }
 
     /// Whether the backend is to be passed over.
@@ -134,7 +154,7 @@ impl Unanswered {
     pub(super) fn stuck(&self, baseline: &Baseline) -> Option<Stuck> {
         let mut stuck = Stuck { requests: 0, duration: Duration::ZERO, is_unreachable: false };
         if self.is_suspect(baseline) {
-            stuck.requests = self.awaited.len() - self.excused();
+            stuck.requests = self.awaited.len() - self.excused;
             stuck.duration = self.silence(baseline.now);
         }
         if let Some(failures) = self.failures.filter(|it| baseline.now.since(it.last_at) < FAILURES_RECENT) {
@@ -147,8 +167,30 @@ impl Unanswered {
     fn is_suspect(&self, &Baseline { now, overdue_after, long_polls }: &Baseline) -> bool {
         self.silence(now) >= overdue_after && self.overdue(now, overdue_after) > long_polls
     }
+}
 
-    fn excused(&self) -> usize {
-        self.awaited.partition_point(|request| *request <= self.excused_upto)
+#[cfg(test)]
+mod tests {
+    use types::Rng;
+
+    use super::*;
+
+    #[test]
+    fn the_count_of_excused_requests_follows_any_order_of_requests_and_answers() {
+        let (mut rng, mut unanswered, mut sent) = (Rng::new(1), Unanswered::default(), Vec::new());
+        for serial in 1..2_000 {
+            match (rng.below(4), rng.pick(&sent[sent.len().saturating_sub(8)..])) {
+                (0, _) => unanswered.excuse(),
+                (1 | 2, Some(request)) => unanswered.remove(*request),
+                _ => {
+                    let request = (Time(serial + rng.below(10)), serial);
+                    unanswered.add(request);
+                    sent.push(request);
+                }
+            }
+            let excused = unanswered.awaited.iter().filter(|request| **request <= unanswered.excused_upto);
+            assert_eq!(unanswered.excused, excused.count());
+            assert!(unanswered.awaited.iter().is_sorted());
+        }
     }
 }

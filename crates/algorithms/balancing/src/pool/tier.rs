@@ -53,6 +53,9 @@ impl Choice<'_> {
 
     /// Less if `a` is the better backend. Latencies that are alike leave the choice to the requests in flight.
     fn compare(&self, a: &Backend, b: &Backend) -> Ordering {
+        if a.id == b.id {
+            return Ordering::Equal;
+        }
         let (of_a, of_b) = (self.latency(a, b), self.latency(b, a));
         let by_load = || {
             if of_a < of_b * LATENCY_RATIO_ALIKE && of_b < of_a * LATENCY_RATIO_ALIKE {

@@ -20,7 +20,7 @@ pub(crate) type Times = (Time, Time, SystemTime);
 pub(crate) struct Entry {
     status: StatusCode,
     headers: HeaderMap,
-    spellings: Option<Spellings>,
+    pub(crate) spellings: Spellings,
     body: Bytes,
     directives: Directives,
     /// The request's values of the fields that `Vary` names; `None` if no request can match.
@@ -60,7 +60,7 @@ impl Entry {
         };
         Entry {
             status,
-            spellings: None,
+            spellings: Spellings::default(),
             body: Bytes::new(),
             vary: elements(&headers, header::VARY).map(field).collect(),
             received_at,
@@ -78,8 +78,8 @@ impl Entry {
         Entry { body, ..self }
     }
 
-    pub(crate) fn with_spellings(self, spellings: Option<&Spellings>) -> Entry {
-        Entry { spellings: spellings.cloned(), ..self }
+    pub(crate) fn with_spellings(self, spellings: &Spellings) -> Entry {
+        Entry { spellings: spellings.clone(), ..self }
     }
 
     /// Whether a 304 is about this response, and not about another that the backend has now (§4.3.4).
@@ -102,7 +102,7 @@ impl Entry {
         headers.remove(header::DATE);
         headers.extend(update);
         Entry::new(request, self.status, &headers, times)
-            .with_spellings(self.spellings.as_ref())
+            .with_spellings(&self.spellings)
             .with_body(self.body.clone())
     }
 
@@ -160,9 +160,6 @@ impl Entry {
     pub(crate) fn respond(&self, request: &Parts, now: Time) -> Response<Bytes> {
         let mut response = Response::new(Bytes::new());
         *response.headers_mut() = self.headers.clone();
-        if let Some(spellings) = &self.spellings {
-            response.extensions_mut().insert(spellings.clone());
-        }
         response.headers_mut().insert(header::AGE, self.age(now).as_secs().into());
         if self.status == StatusCode::OK && self.is_known_to(&request.headers) {
             *response.status_mut() = StatusCode::NOT_MODIFIED;
@@ -198,7 +195,7 @@ impl Entry {
         let vary = self.vary.iter().flatten().map(|(_, value)| value.as_ref().map_or(0, Vec::len));
         ENTRY_OVERHEAD
             + self.body.len()
-            + self.spellings.as_ref().map_or(0, Spellings::size_bytes)
+            + self.spellings.size_bytes()
             + headers.chain(vary).map(|bytes| HEADER_OVERHEAD + bytes).sum::<usize>()
     }
 

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use gateway_routes::path::DecodedPath;
 use gateway_routes::{KeySource, is_hop_by_hop};
-use http::header::{self, AsHeaderName};
+use http::header::{self, AsHeaderName, Entry};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, Version, request};
 use service_kit::AllowList;
 
@@ -59,7 +59,7 @@ impl Peer {
     }
 
     pub(crate) fn scheme(&self) -> &'static str {
-        scheme(self.is_secure)
+        if self.is_secure { "https" } else { "http" }
     }
 
     /// Whether the client uses TLS, as far as trusted proxies tell.
@@ -101,7 +101,7 @@ impl Peer {
     }
 }
 
-/// Makes a client's headers those for the backend.
+/// Makes a client's headers those for the backend, apart from what [`add_forwarding`] adds.
 pub(crate) fn prepare_request(
     head: &mut request::Parts,
     target: &Target,
@@ -114,29 +114,32 @@ pub(crate) fn prepare_request(
     if head.version == Version::HTTP_2 {
         join(headers, header::COOKIE, b"; ", None);
     }
-    headers.reserve(8);
-    if headers.get(header::HOST) != Some(&target.authority) {
-        headers.insert(header::HOST, target.authority.clone());
-    }
-    headers.append(header::VIA, via(head.version));
-    let forwarded = peer.forwarded(target.authority.as_bytes());
-    for (name, own) in [(header::FORWARDED, forwarded), (X_FORWARDED_FOR, peer.ip_text.clone())] {
-        if peer.is_trusted {
-            join(headers, name, b", ", Some(own));
-        } else {
-            headers.append(name, own);
-        }
-    }
-    let scheme = HeaderValue::from_static(peer.scheme());
-    for (name, own) in [(X_FORWARDED_PROTO, scheme), (X_FORWARDED_HOST, target.authority.clone())] {
-        if !(peer.is_trusted && headers.contains_key(&name)) {
-            headers.append(name, own);
-        }
-    }
+    set_host(headers, target);
     Ok(())
 }
 
-/// The same for a `transparent` route, which leaves the forwarding headers to its own rules.
+/// Tells the backend who has asked, for what, and through whom.
+pub(crate) fn add_forwarding(headers: &mut HeaderMap, version: Version, target: &Target, peer: &Peer) {
+    let forwarded = peer.forwarded(target.authority.as_bytes());
+    let scheme = match peer.is_secure {
+        true => const { HeaderValue::from_static("https") },
+        false => const { HeaderValue::from_static("http") },
+    };
+    headers.append(header::VIA, via(version));
+    if peer.is_trusted {
+        join(headers, header::FORWARDED, b", ", Some(forwarded));
+        join(headers, X_FORWARDED_FOR, b", ", Some(peer.ip_text.clone()));
+        headers.entry(X_FORWARDED_PROTO).or_insert(scheme);
+        headers.entry(X_FORWARDED_HOST).or_insert_with(|| target.authority.clone());
+    } else {
+        headers.append(header::FORWARDED, forwarded);
+        headers.append(X_FORWARDED_FOR, peer.ip_text.clone());
+        headers.append(X_FORWARDED_PROTO, scheme);
+        headers.append(X_FORWARDED_HOST, target.authority.clone());
+    }
+}
+
+/// [`prepare_request`] for a `transparent` route, which leaves the forwarding headers to its own rules.
 pub(crate) fn prepare_transparently(head: &mut request::Parts, target: &Target) -> Result<(), Refusal> {
     if head.headers.keys().any(|name| is_hop_by_hop(name) || name == header::EXPECT || name == header::VIA) {
         end_hop(&mut head.headers, |name| name == header::EXPECT)?;
@@ -144,10 +147,19 @@ pub(crate) fn prepare_transparently(head: &mut request::Parts, target: &Target) 
     if head.version == Version::HTTP_2 {
         join(&mut head.headers, header::COOKIE, b"; ", None);
     }
-    if head.headers.get(header::HOST) != Some(&target.authority) {
-        head.headers.insert(header::HOST, target.authority.clone());
-    }
+    set_host(&mut head.headers, target);
     Ok(())
+}
+
+fn set_host(headers: &mut HeaderMap, target: &Target) {
+    if host(headers) != Some(&target.authority) {
+        headers.insert(header::HOST, target.authority.clone());
+    }
+}
+
+/// The first `Host`. Clients send it before the other headers, so a scan finds it sooner than a hash.
+pub(crate) fn host(headers: &HeaderMap) -> Option<&HeaderValue> {
+    headers.iter().find(|(name, _)| **name == header::HOST).map(|(_, host)| host)
 }
 
 /// Checks and removes the headers of a request that are addressed to the gateway.
@@ -309,19 +321,22 @@ fn check_codings(headers: &HeaderMap) -> Result<(), ()> {
 
 /// Removes the hop-by-hop headers, those that `Connection` names, and those for which `also` holds.
 fn remove_where(headers: &mut HeaderMap, also: impl Fn(&HeaderName) -> bool) {
-    let (mut doomed, mut names_others) = (Vec::new(), false);
-    for (name, line) in headers.iter() {
+    let mut doomed = Vec::new();
+    let mut has_connection = false;
+    for name in headers.keys() {
         if name == header::CONNECTION {
-            names_others |= !line.as_bytes().eq_ignore_ascii_case(b"keep-alive");
+            has_connection = true;
         } else if is_hop_by_hop(name) || also(name) {
             doomed.push(name.clone());
         }
     }
-    if names_others {
-        doomed
-            .extend(elements(headers, header::CONNECTION).filter_map(|name| HeaderName::try_from(name).ok()));
+    if has_connection && let Entry::Occupied(lines) = headers.entry(header::CONNECTION) {
+        for line in lines.iter().filter(|line| *line != "keep-alive") {
+            let names = line.as_bytes().split(|byte| *byte == b',');
+            doomed.extend(names.filter_map(|name| HeaderName::from_bytes(name.trim_ascii()).ok()));
+        }
+        lines.remove();
     }
-    headers.remove(header::CONNECTION);
     for name in doomed {
         headers.remove(name);
     }
@@ -375,10 +390,6 @@ fn via(version: Version) -> HeaderValue {
         Version::HTTP_2 => const { HeaderValue::from_static("2 althing") },
         _ => const { HeaderValue::from_static("1.1 althing") },
     }
-}
-
-fn scheme(is_secure: bool) -> &'static str {
-    if is_secure { "https" } else { "http" }
 }
 
 fn value(bytes: Vec<u8>) -> HeaderValue {

@@ -1,7 +1,8 @@
 //! A request's id and its W3C Trace Context.
 
 use http::{HeaderMap, HeaderValue};
-use trace_spans::{Context, REQUEST_ID, Span, SpanId, TRACEPARENT, TRACESTATE};
+use trace_spans::{Context, REQUEST_ID, Span, SpanId, TRACEPARENT, TRACESTATE, Tick};
+use types::Time;
 
 pub(crate) struct Ids {
     pub(crate) request_id: HeaderValue,
@@ -15,7 +16,7 @@ pub(crate) struct Ids {
 
 impl Ids {
     /// Keeps the client's request id and trace if they are well-formed. Returns the request's span too.
-    pub(crate) fn of_request(headers: &mut HeaderMap) -> (Ids, Span) {
+    pub(crate) fn of_request(headers: &mut HeaderMap, began: Time) -> (Ids, Span) {
         // One pass over a few names costs less than hashing three of them.
         let has_ids =
             headers.keys().any(|name| matches!(name.as_str(), "traceparent" | "tracestate" | "x-request-id"));
@@ -29,19 +30,15 @@ impl Ids {
         // A copy, because the header holds the connection's whole read buffer for as long as the response lasts.
         own.request_id = own.request_id.and_then(|id| HeaderValue::from_bytes(id.as_bytes()).ok());
         let is_clients = own.request_id.is_some();
-        let attempt = own.child();
-        let request_id = own.ensure_request_id().clone();
-        let span = Span::server("gateway", "no route").with_ids(own, caller.map(|caller| caller.span_id));
-        (
-            Ids {
-                request_id,
-                is_clients,
-                traceparent: attempt.traceparent(),
-                first_attempt: attempt.span_id,
-                is_propagated: attempt.is_propagated(),
-            },
-            span,
-        )
+        let first_attempt = own.child_id();
+        let ids = Ids {
+            request_id: own.ensure_request_id().clone(),
+            is_clients,
+            traceparent: own.traceparent_of(first_attempt),
+            first_attempt,
+            is_propagated: own.is_propagated(),
+        };
+        (ids, Span::proxied(Tick(began.0), own, caller.map(|caller| caller.span_id)))
     }
 
     /// A backend gets a `traceparent` only if somebody has decided whether to sample the trace.
@@ -74,7 +71,7 @@ mod tests {
             let mut headers = HeaderMap::new();
             headers.insert(TRACEPARENT, given.parse().unwrap());
             headers.insert(TRACESTATE, HeaderValue::from_static("a=1"));
-            let ids = Ids::of_request(&mut headers).0;
+            let ids = Ids::of_request(&mut headers, crate::util::now()).0;
             ids.write_request(&mut headers);
             let sent = ids.traceparent.to_str().unwrap();
             assert_eq!(

@@ -16,7 +16,7 @@ use types::sync::lock;
 use super::refusal::Refusal;
 use crate::memory::{Pool, guarded};
 use crate::spool::{Spool, SpoolSpace};
-use crate::util::{instant, now};
+use crate::util::{now, sleep_until};
 
 /// A body must bring this many bytes to restart its time-out, so a client cannot hold a request open byte by byte.
 const PROGRESS_BYTES: usize = 4096;
@@ -46,6 +46,10 @@ pub(crate) struct RequestBody {
     /// `None` if all has been read.
     rest: Option<(Incoming, Arc<Mutex<Upload>>)>,
 }
+
+/// A [`RequestBody`] as hyper gets it, `None` if it is empty. It is boxed because hyper moves a request a dozen times.
+#[derive(Debug, Default)]
+pub(crate) struct SentBody(Option<Box<RequestBody>>);
 
 /// The progress of a streamed body, by which a slow client is told from a slow backend.
 #[derive(Debug)]
@@ -165,9 +169,13 @@ impl RequestBody {
     /// The client's next bytes; `None` at the end.
     async fn read(&mut self, timeout: Duration) -> Result<Option<Bytes>, Refusal> {
         let Some((incoming, upload)) = &mut self.rest else { return Ok(None) };
-        let deadline = instant(lock(upload).progressed_at + timeout);
-        let frame =
-            tokio::time::timeout_at(deadline, incoming.frame()).await.map_err(|_| Refusal::RequestTimeout)?;
+        let deadline = lock(upload).progressed_at + timeout;
+        // A frame that is there already starts no timer.
+        let frame = tokio::select! {
+            biased;
+            frame = incoming.frame() => frame,
+            () = async { sleep_until(deadline).await } => return Err(Refusal::RequestTimeout),
+        };
         let frame = frame.transpose().map_err(|_| MALFORMED)?;
         lock(upload).has_ended = frame.as_ref().is_none_or(Frame::is_trailers);
         match frame.map(Frame::into_data) {
@@ -199,7 +207,7 @@ impl RequestBody {
     }
 
     /// A copy, if the whole body has been read.
-    pub(crate) fn try_clone(&self) -> Option<RequestBody> {
+    fn try_clone(&self) -> Option<RequestBody> {
         self.rest.is_none().then(|| RequestBody {
             buffered: self.buffered.clone(),
             spool: self.spool.clone(),
@@ -285,5 +293,47 @@ impl Body for RequestBody {
             Some(rest) => SizeHint::with_exact(rest.saturating_add(self.bytes_at_hand())),
             None => SizeHint::default(),
         }
+    }
+}
+
+impl SentBody {
+    /// A copy of `body` if all of it has been read. Otherwise the body itself is taken.
+    pub(crate) fn of(body: &mut Option<RequestBody>) -> SentBody {
+        match body {
+            Some(whole) if whole.bytes().is_some() && whole.is_end_stream() => SentBody(None),
+            _ => {
+                SentBody(body.as_ref().and_then(RequestBody::try_clone).or_else(|| body.take()).map(Box::new))
+            }
+        }
+    }
+
+    pub(crate) fn into_inner(self) -> RequestBody {
+        self.0.map(|body| *body).unwrap_or_default()
+    }
+
+    pub(crate) fn is_in_memory(&self) -> bool {
+        self.0.as_ref().is_none_or(|body| body.bytes().is_some())
+    }
+
+    /// `None` if the whole body has been read.
+    pub(crate) fn upload(&self) -> Option<Arc<Mutex<Upload>>> {
+        self.0.as_ref()?.upload()
+    }
+}
+
+impl Body for SentBody {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        self.0.as_deref_mut().map_or(Poll::Ready(None), |body| Pin::new(body).poll_frame(cx))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.as_deref().is_none_or(RequestBody::is_end_stream)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.0.as_deref().map_or_else(|| SizeHint::with_exact(0), RequestBody::size_hint)
     }
 }

@@ -1,39 +1,30 @@
 //! The case of header names in HTTP/1, which routes with nginx's defaults keep.
 //!
 //! hyper's own option cannot do that. It holds for a whole connection, whatever its routes, and knows nothing of the names that rules
-//! add. But hyper writes any message by the case map in its extensions. Only its parser makes such a map, so it is given a head that
-//! has just the wanted names.
-
-use std::cell::{Cell, RefCell};
-use std::convert::Infallible;
-use std::future::pending;
-use std::pin::pin;
-use std::task::{Context, Waker};
+//! add. So hyper writes names in lower case, and `spelt_writes` changes their case on the way to the socket.
 
 use gateway_routes::{HeaderRule, Site};
-use http::{Extensions, HeaderMap, HeaderName, Request, Response, header};
-use hyper::body::Incoming;
-use hyper::server::conn::http1::Builder;
-use hyper::service::service_fn;
-use hyper::upgrade::OnUpgrade;
-use hyper_util::rt::TokioIo;
-use quick_cache::unsync::Cache;
+use http::HeaderMap;
 use sim_hooks::planted;
 
-/// The first lines of each such head, with the headers that hyper may add as it writes.
-const HEAD_START: &[u8] = b"GET / HTTP/1.1\nContent-Length:0\nTransfer-Encoding:chunked\nConnection:0\n";
 /// The standard names that are not written with one capital for each word.
-const IRREGULAR: [&str; 5] = ["ETag", "TE", "WWW-Authenticate", "traceparent", "tracestate"];
-/// For each worker. A map holds a read buffer of 8 KiB.
-const CACHED_MAPS_MAX: usize = 128;
-const CACHED_HEAD_BYTES_MAX: usize = 1024;
+const IRREGULAR: [(&[u8], &[u8]); 5] = [
+    (b"etag", b"ETag"),
+    (b"te", b"TE"),
+    (b"www-authenticate", b"WWW-Authenticate"),
+    (b"traceparent", b"traceparent"),
+    (b"tracestate", b"tracestate"),
+];
+/// The names that nginx writes itself, whatever it has received.
+const OWN_IN_REQUEST: [&[u8]; 4] = [b"host", b"content-length", b"transfer-encoding", b"connection"];
+const OWN_IN_RESPONSE: [&[u8]; 5] =
+    [b"content-type", b"date", b"content-length", b"transfer-encoding", b"connection"];
+/// Room for the names of most messages, so that the list seldom grows.
+const USUAL_BYTES: usize = 192;
+/// hyper may write this just before a response's head.
+const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 
-thread_local! {
-    /// By the head that each was parsed from. Most messages repeat the names of an earlier one.
-    static CASE_MAPS: RefCell<Cache<Vec<u8>, Extensions>> = RefCell::new(Cache::new(CACHED_MAPS_MAX));
-}
-
-/// The header names of a message as its sender wrote them, each followed by a colon.
+/// Header names as somebody wrote them, each after its length in two bytes.
 #[derive(Clone, Default)]
 pub(crate) struct Spellings(Vec<u8>);
 
@@ -45,111 +36,147 @@ impl Spellings {
         spellings
     }
 
+    #[inline]
     pub(crate) fn push(&mut self, name: &[u8]) {
-        self.push_start(name);
-        self.0.push(b':');
-    }
-
-    /// For a name that arrives in parts.
-    pub(crate) fn push_start(&mut self, part: &[u8]) {
-        self.0.extend_from_slice(part);
+        // hyper refuses a longer name.
+        let Ok(len) = u16::try_from(name.len()) else { return };
+        if self.0.capacity() == 0 {
+            self.0 = Vec::with_capacity(USUAL_BYTES);
+        }
+        self.0.extend_from_slice(&len.to_ne_bytes());
+        self.0.extend_from_slice(name);
     }
 
     pub(crate) fn size_bytes(&self) -> usize {
         self.0.len()
     }
-}
 
-/// Has hyper write each name as the client did, or as the rule that replaced its header.
-pub(crate) fn spell_request<B>(request: &mut Request<B>, received: Option<&Spellings>, rules: &[HeaderRule]) {
-    let known = known(received, &["Host"], rules);
-    let map = case_map(head_of(request.headers(), &known));
-    request.extensions_mut().extend(map);
-}
-
-/// The same for a response, whose extensions have the backend's spellings.
-pub(crate) fn spell_response<B>(response: &mut Response<B>, site: &Site) {
-    let received = response.extensions_mut().remove::<Spellings>();
-    let mut known = known(received.as_ref(), &["Content-Type", "Date"], &site.response_headers);
-    known
-        .extend(site.add_headers.iter().chain(&site.add_headers_always).map(|rule| rule.spelling.as_bytes()));
-    known.extend(site.add_headers_by_status.iter().map(|header| header.rule.spelling.as_bytes()));
-    let mut head = head_of(response.headers(), &known);
-    head.extend_from_slice(b"Date:0\n");
-    response.extensions_mut().extend(case_map(head));
-}
-
-/// The spellings that are left after the `replacing` rules. nginx writes the `own` headers itself.
-fn known<'a>(received: Option<&'a Spellings>, own: &[&str], replacing: &'a [HeaderRule]) -> Vec<&'a [u8]> {
-    let is_passed_on = |name: &&[u8]| {
-        !own.iter().any(|own| name.eq_ignore_ascii_case(own.as_bytes()))
-            && !replacing.iter().any(|rule| name.eq_ignore_ascii_case(rule.spelling.as_bytes()))
-    };
-    let received = received.into_iter().flat_map(|names| names.0.split(|byte| *byte == b':'));
-    let setting =
-        replacing.iter().filter(|rule| rule.constant.as_ref().is_none_or(|value| !value.is_empty()));
-    received.filter(is_passed_on).chain(setting.map(|rule| rule.spelling.as_bytes())).collect()
-}
-
-/// A head with one line for each line of `headers`, and without its end.
-fn head_of(headers: &HeaderMap, known: &[&[u8]]) -> Vec<u8> {
-    let mut head = Vec::with_capacity(CACHED_HEAD_BYTES_MAX);
-    head.extend_from_slice(HEAD_START);
-    let mut previous = None;
-    let mut repeats = 0;
-    for (name, _) in headers.iter().filter(|(name, _)| *name != header::TRANSFER_ENCODING) {
-        repeats = if previous.replace(name) == Some(name) { repeats + 1 } else { 0 };
-        let spellings =
-            known.iter().filter(|spelling| spelling.eq_ignore_ascii_case(name.as_str().as_bytes()));
-        match spellings.take(repeats + 1).last() {
-            Some(spelling) => head.extend_from_slice(spelling),
-            None => write_customary(name, &mut head),
-        }
-        head.extend_from_slice(b":0\n");
+    /// Of the request to a backend, if these are the client's. A rule that replaces a header also spells it.
+    pub(crate) fn for_request(&self, site: &Site) -> Spellings {
+        self.after(&OWN_IN_REQUEST, &site.request_headers)
     }
-    head
-}
 
-fn write_customary(name: &HeaderName, head: &mut Vec<u8>) {
-    if let Some(irregular) = IRREGULAR.iter().find(|it| it.eq_ignore_ascii_case(name.as_str())) {
-        return head.extend_from_slice(irregular.as_bytes());
-    }
-    let mut previous = b'-';
-    for byte in name.as_str().bytes() {
-        head.push(if previous == b'-' { byte.to_ascii_uppercase() } else { byte });
-        previous = byte;
-    }
-}
-
-fn case_map(mut head: Vec<u8>) -> Extensions {
-    planted!(HeaderNamesLoseCase => return Extensions::new());
-    head.push(b'\n');
-    CASE_MAPS.with_borrow_mut(|maps| {
-        if let Some(map) = maps.get(&head) {
-            return map.clone();
+    /// Of the response to a client, if these are the backend's.
+    pub(crate) fn for_response(&self, site: &Site) -> Spellings {
+        let mut spellings = self.after(&OWN_IN_RESPONSE, &site.response_headers);
+        let by_status = site.add_headers_by_status.iter().map(|header| &header.rule);
+        for rule in site.add_headers.iter().chain(&site.add_headers_always).chain(by_status) {
+            spellings.push(rule.spelling.as_bytes());
         }
-        let map = parse(&head);
-        if head.len() <= CACHED_HEAD_BYTES_MAX {
-            maps.insert(head, map.clone());
+        spellings
+    }
+
+    /// Appends hyper's `output` to `spelt`, with these names in the head that it begins with. Any other name gets its customary case.
+    /// Nothing but the case of names changes.
+    pub(crate) fn apply(&self, output: &[u8], spelt: &mut Vec<u8>) {
+        let offset = spelt.len();
+        spelt.extend_from_slice(output);
+        planted!(HeaderNamesLoseCase => return);
+        let skipped = if output.starts_with(CONTINUE) { CONTINUE.len() } else { 0 };
+        let (head, spelt) = (&output[skipped..], &mut spelt[offset + skipped..]);
+        let mut line_ends = memchr::memchr_iter(b'\n', head);
+        let Some(first_end) = line_ends.next().filter(|end| is_start_line(&head[..*end])) else { return };
+        let mut start = first_end + 1;
+        // hyper writes the lines of one name in a row.
+        let (mut previous, mut repeats) = (&b""[..], 0);
+        for end in line_ends {
+            // The empty line has no name, and ends the head.
+            let Some(len) = capitalise_name(&mut spelt[start..end]) else { return };
+            let name = &head[start..start + len];
+            repeats = if name == previous { repeats + 1 } else { 0 };
+            if let Some(spelling) = self.find(name, repeats).or_else(|| irregular(name)) {
+                spelt[start..start + len].copy_from_slice(spelling);
+            }
+            previous = name;
+            start = end + 1;
         }
-        map
-    })
+    }
+
+    /// Those that are left after the `replacing` rules, without the `own` names.
+    fn after<const COUNT: usize>(&self, own: &[&[u8]; COUNT], replacing: &[HeaderRule]) -> Spellings {
+        let mut left = Spellings::default();
+        for name in self.iter() {
+            let is_replaced = replacing.iter().any(|rule| is_spelling(name, rule.name.as_ref()));
+            if !is_replaced && !own.iter().any(|own| is_spelling(name, own)) {
+                left.push(name);
+            }
+        }
+        for rule in replacing.iter().filter(|rule| rule.constant.as_ref().is_none_or(|it| !it.is_empty())) {
+            left.push(rule.spelling.as_bytes());
+        }
+        left
+    }
+
+    /// The spelling of a line that follows so many `repeats` of its name, or else the last one of that name.
+    fn find(&self, name: &[u8], repeats: usize) -> Option<&[u8]> {
+        self.iter().filter(|spelling| is_spelling(spelling, name)).take(repeats + 1).last()
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        let mut rest = &self.0[..];
+        std::iter::from_fn(move || {
+            let (len, tail) = rest.split_first_chunk()?;
+            let name;
+            (name, rest) = tail.split_at(u16::from_ne_bytes(*len).into());
+            Some(name)
+        })
+    }
 }
 
-/// All input is there, so one poll hands the request over.
-fn parse(head: &[u8]) -> Extensions {
-    let parsed = Cell::new(Extensions::new());
-    let service = service_fn(|request: Request<Incoming>| {
-        parsed.set(request.into_parts().0.extensions);
-        pending::<Result<Response<String>, Infallible>>()
-    });
-    let connection = Builder::new()
-        .preserve_header_case(true)
-        .header_read_timeout(None)
-        .max_headers(head.split(|byte| *byte == b'\n').count())
-        .serve_connection(TokioIo::new(tokio::io::join(head, Vec::<u8>::new())), service);
-    drop(pin!(connection).poll(&mut Context::from_waker(Waker::noop())));
-    let mut extensions = parsed.take();
-    extensions.remove::<OnUpgrade>();
-    extensions
+/// Whether `spelling` is the lower-case `name` in any case.
+#[inline]
+fn is_spelling(spelling: &[u8], name: &[u8]) -> bool {
+    spelling.len() == name.len()
+        && spelling
+            .iter()
+            .zip(name)
+            .all(|(spelt, lower)| spelt == lower || spelt.to_ascii_lowercase() == *lower)
+}
+
+/// Whether a line, without its line feed, is that of a status or of a request.
+fn is_start_line(line: &[u8]) -> bool {
+    line.starts_with(b"HTTP/1.") || line.ends_with(b" HTTP/1.1\r") || line.ends_with(b" HTTP/1.0\r")
+}
+
+/// Gives each word before the colon a capital, and returns the position of the colon.
+fn capitalise_name(line: &mut [u8]) -> Option<usize> {
+    let mut word_start = 0;
+    loop {
+        line.get_mut(word_start)?.make_ascii_uppercase();
+        let word_end = word_start + line[word_start..].iter().position(|byte| matches!(byte, b'-' | b':'))?;
+        if line[word_end] == b':' {
+            return Some(word_end);
+        }
+        word_start = word_end + 1;
+    }
+}
+
+fn irregular(name: &[u8]) -> Option<&'static [u8]> {
+    IRREGULAR.iter().find(|(lower, _)| *lower == name).map(|(_, spelling)| *spelling)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_names_of_one_head_change() {
+        let mut spellings = Spellings::default();
+        ["x-A", "SOAPAction", "X-a"].iter().for_each(|name| spellings.push(name.as_bytes()));
+        for (output, expected) in [
+            (
+                "GET /a-b:c HTTP/1.1\r\nx-a: a-b\r\nx-a: \r\nx-a: c\r\nsoapaction: d:e\r\n\r\nx-a: f\r\n",
+                "GET /a-b:c HTTP/1.1\r\nx-A: a-b\r\nX-a: \r\nX-a: c\r\nSOAPAction: d:e\r\n\r\nx-a: f\r\n",
+            ),
+            (
+                "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 a-b: c\r\netag: a\r\nx--request-id-: b\r\n\r\n",
+                "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 a-b: c\r\nETag: a\r\nX--Request-Id-: b\r\n\r\n",
+            ),
+            ("a body\r\nx-a: 1\r\n\r\n", "a body\r\nx-a: 1\r\n\r\n"),
+        ] {
+            let mut spelt = Vec::new();
+            spellings.apply(output.as_bytes(), &mut spelt);
+            assert_eq!(String::from_utf8(spelt).unwrap(), expected);
+        }
+    }
 }

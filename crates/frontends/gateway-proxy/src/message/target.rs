@@ -5,8 +5,10 @@ use http::{HeaderValue, Method, Uri, Version, header};
 use sim_hooks::planted;
 
 use super::refusal::Refusal;
+use crate::util::Alphabet;
 
 pub(crate) const BAD_HOST: Refusal = Refusal::BadRequest("the Host is missing or malformed");
+static IN_LABEL: Alphabet = Alphabet::alphanumeric_and(b"-_~");
 
 /// The authority of a request, with its port if it has one. Empty for HTTP/1.0 without `Host`.
 #[derive(Clone)]
@@ -65,28 +67,38 @@ impl Target {
 
 /// The host of a well-formed authority.
 fn host_of(authority: &[u8]) -> Option<&[u8]> {
-    let (host, port) = match authority.iter().rposition(|byte| *byte == b':') {
-        Some(colon) if !authority.ends_with(b"]") => (&authority[..colon], &authority[colon + 1..]),
-        _ => (authority, &[][..]),
-    };
-    let is_host = match host.strip_prefix(b"[") {
-        Some(rest) => {
-            rest.strip_suffix(b"]")?.iter().all(|byte| byte.is_ascii_hexdigit() || b":.".contains(byte))
+    let (host, rest) = authority.split_at(match authority {
+        [] => 0,
+        [b'[', rest @ ..] => {
+            let end = rest.iter().position(|byte| !(byte.is_ascii_hexdigit() || b":.".contains(byte)))?;
+            (rest[end] == b']').then_some(end + 2)?
         }
-        None => authority.is_empty() || is_name(host),
+        _ => name_len(authority)?,
+    });
+    let has_only_port = match rest {
+        [] => true,
+        [b':', port @ ..] => port.iter().all(u8::is_ascii_digit),
+        _ => false,
     };
-    (is_host && port.iter().all(u8::is_ascii_digit)).then(|| host.strip_suffix(b".").unwrap_or(host))
+    has_only_port.then(|| host.strip_suffix(b".").unwrap_or(host))
 }
 
-/// An empty label is refused, because a file name with `$host` in it would lead to another directory.
-fn is_name(host: &[u8]) -> bool {
-    let mut previous = b'.';
-    let is_valid = |byte: u8| {
-        let ends_empty_label = std::mem::replace(&mut previous, byte) == b'.' && byte == b'.';
+/// The length of the name that `text` begins with. An empty label is refused, because a file name with `$host` in it would lead to
+/// another directory.
+fn name_len(text: &[u8]) -> Option<usize> {
+    let mut label_start = 0;
+    for (index, byte) in text.iter().enumerate().filter(|(_, byte)| !IN_LABEL.has(**byte)) {
+        if *byte != b'.' {
+            return (index > 0).then_some(index);
+        }
+        let ends_empty_label = index == label_start;
         planted!(HostMayBeEmpty => let ends_empty_label = false);
-        !ends_empty_label && (byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~'))
-    };
-    !host.is_empty() && host.iter().copied().all(is_valid)
+        if ends_empty_label {
+            return None;
+        }
+        label_start = index + 1;
+    }
+    Some(text.len())
 }
 
 #[cfg(test)]
@@ -99,6 +111,11 @@ mod tests {
             ("web.test.:80", Some("web.test")),
             ("[::1]:80", Some("[::1]")),
             ("[::1]", Some("[::1]")),
+            ("web.test:", Some("web.test")),
+            ("[::1", None),
+            ("[::1]80", None),
+            ("[::g]", None),
+            ("web.test]", None),
             ("", Some("")),
             (".", None),
             ("..", None),

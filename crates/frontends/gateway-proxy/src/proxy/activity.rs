@@ -1,7 +1,6 @@
 //! Finds slow and idle clients. A connection's task calls [`Activity::tick`] periodically, so that no request needs a timer or a
 //! clock for this.
 
-use std::io::BufRead;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -60,6 +59,8 @@ pub(super) struct HeadScan {
     has_ended: bool,
     saw_content_length: bool,
     is_in_name: bool,
+    /// What has arrived of a name that is split between two reads.
+    partial_name: Vec<u8>,
     spellings: Spellings,
 }
 
@@ -202,15 +203,15 @@ impl Head {
 impl HeadScan {
     fn feed(&mut self, mut bytes: &[u8]) {
         while !(bytes.is_empty() || self.has_ended) {
-            // This looks at many bytes at once, and cannot fail on a slice.
-            let start = bytes;
-            let piece = &start[..bytes.skip_until(b'\n').unwrap_or(start.len())];
+            let piece;
+            (piece, bytes) = bytes.split_at(memchr::memchr(b'\n', bytes).map_or(bytes.len(), |end| end + 1));
             let text = piece.trim_ascii_end();
             let expected = CONTENT_LENGTH.get(self.column..).unwrap_or_default();
             self.differs |=
                 text.iter().zip(expected).any(|(byte, expected)| byte.to_ascii_lowercase() != *expected);
             self.column += text.len();
-            if self.is_in_name && self.spellings.size_bytes() < SPELLINGS_BYTES_MAX {
+            if self.is_in_name && self.spellings.size_bytes() + self.partial_name.len() < SPELLINGS_BYTES_MAX
+            {
                 self.note_name(text);
             }
             if piece.ends_with(b"\n") {
@@ -218,19 +219,23 @@ impl HeadScan {
                 self.has_ended = self.column == 0 && self.has_lines;
                 self.has_lines |= self.column > 0;
                 self.is_in_name = self.has_lines;
+                self.partial_name.clear();
                 (self.column, self.differs) = (0, false);
             }
         }
     }
 
     fn note_name(&mut self, text: &[u8]) {
-        match text.iter().position(|byte| *byte == b':') {
-            Some(colon) => {
-                self.spellings.push(&text[..colon]);
-                self.is_in_name = false;
-            }
-            None => self.spellings.push_start(text),
+        let Some(colon) = text.iter().position(|byte| *byte == b':') else {
+            return self.partial_name.extend_from_slice(text);
+        };
+        if self.partial_name.is_empty() {
+            self.spellings.push(&text[..colon]);
+        } else {
+            self.partial_name.extend_from_slice(&text[..colon]);
+            self.spellings.push(&self.partial_name);
         }
+        self.is_in_name = false;
     }
 }
 

@@ -18,9 +18,10 @@ use types::Time;
 use types::sync::lock;
 
 use super::context::{Client, Outgoing};
-use crate::message::{self, Refusal, RequestBody, Upload};
+use super::timer::Timer;
+use crate::message::{self, Refusal, RequestBody, SentBody, Spellings, Upload};
 use crate::upstream::{ConnectError, Connection, Demand, Lease};
-use crate::util::{instant, now};
+use crate::util::now;
 
 /// The response to an idempotent request is held back until its body is there, if that is this small and comes this soon.
 const READ_AHEAD_BYTES_MAX: u64 = 64 << 10;
@@ -33,7 +34,9 @@ pub(super) struct Attempt<'a> {
     lease: Lease,
     origin: Origin,
     /// Boxed like the reply, because each future on the way would otherwise hold and copy it.
-    request: Box<Request<RequestBody>>,
+    request: Box<Request<SentBody>>,
+    /// Of its names, on a route with nginx's defaults.
+    spellings: Option<Spellings>,
     /// The protocols that it offers to switch to.
     offer: Option<Box<HeaderValue>>,
     deadline: Option<Time>,
@@ -60,7 +63,8 @@ pub(super) struct Reply {
     pub(super) response: Response<Incoming>,
     /// What has been read of its body.
     pub(super) buffered: Bytes,
-    pub(super) connection: Connection,
+    pub(super) spellings: Spellings,
+    pub(super) connection: Box<Connection>,
     /// Whether it came over a private connection, or names a login for one.
     pub(super) is_private: bool,
 }
@@ -69,7 +73,7 @@ pub(super) struct Reply {
 pub(super) enum Failure {
     /// Nothing was sent, so the body is given back.
     #[error("{0}")]
-    Connect(ConnectError, Box<RequestBody>),
+    Connect(ConnectError, SentBody),
     /// An HTTP/2 backend turned it away, as in an orderly shutdown. With a copy of a streamed body, if there is one.
     #[error("the backend did not process the request: {0}")]
     Unprocessed(hyper::Error, Option<Box<RequestBody>>),
@@ -91,17 +95,25 @@ impl<'a> Attempt<'a> {
         client: &'a Client,
         route: &'a Route,
         outgoing: &mut Outgoing,
-        (lease, body): (Lease, RequestBody),
+        lease: Lease,
         deadline: Option<Time>,
     ) -> Attempt<'a> {
         let is_http2 = outgoing.upgrade.is_none() && (outgoing.is_grpc || route.protocol == Protocol::Http2);
-        let mut request = Box::new(Request::new(body));
+        let mut request = Box::write(Box::new_uninit(), Request::new(SentBody::of(&mut outgoing.body)));
         *request.method_mut() = outgoing.head.method.clone();
         *request.uri_mut() = outgoing.head.uri.clone();
         // hyper gets the original, whose spare capacity it reuses for the response.
         let copy = outgoing.head.headers.clone();
         *request.headers_mut() = std::mem::replace(&mut outgoing.head.headers, copy);
-        if request.headers().get(header::HOST).is_none_or(HeaderValue::is_empty) {
+        if outgoing.lacks_forwarding {
+            message::add_forwarding(
+                request.headers_mut(),
+                outgoing.head.version,
+                &outgoing.target,
+                &client.peer,
+            );
+        }
+        if message::host(request.headers()).is_none_or(HeaderValue::is_empty) {
             let host = HeaderValue::from_str(&lease.backend.authority).ok();
             request.headers_mut().extend(host.map(|host| (header::HOST, host)));
         }
@@ -110,22 +122,20 @@ impl<'a> Attempt<'a> {
         } else {
             as_http1(&mut request, outgoing.upgrade.as_ref())
         }
-        if route.has_nginx_defaults && !is_http2 {
-            let site = route.site.as_deref().unwrap_or(&client.shared.blank_site);
-            message::spell_request(&mut request, outgoing.head.extensions.get(), &site.request_headers);
-        }
+        let site = route.site.as_deref().unwrap_or(&client.shared.blank_site);
+        let spellings = (route.has_nginx_defaults && !is_http2).then(|| outgoing.spellings.for_request(site));
         let timeout = route.timeouts.response(outgoing.is_grpc);
         let offer = outgoing.upgrade.clone().map(Box::new);
         let origin = Origin { client_ip: outgoing.client_ip, is_private: outgoing.is_private };
-        Attempt { client, route, lease, origin, request, offer, deadline, timeout }
+        Attempt { client, route, lease, origin, request, spellings, offer, deadline, timeout }
     }
 
     pub(super) async fn run(self) -> Finished {
-        let Attempt { client, route, mut lease, origin, request, offer, deadline, timeout } = self;
+        let Attempt { client, route, mut lease, origin, request, spellings, offer, deadline, timeout } = self;
         let (upload, is_http2) = (request.body().upload(), request.version() == Version::HTTP_2);
         let is_idempotent = request.method().is_idempotent();
         let result = async {
-            let sending = pin!(send(client, route, &lease, origin, request, offer.is_some()));
+            let sending = pin!(send(client, route, &lease, origin, request, spellings, offer.is_some()));
             let mut reply = within(client, deadline, timeout, upload.as_deref(), sending).await?;
             check_response(&mut reply.response, offer.as_deref())?;
             if is_idempotent {
@@ -189,20 +199,18 @@ async fn send(
     route: &Route,
     lease: &Lease,
     origin: Origin,
-    mut request: Box<Request<RequestBody>>,
+    mut request: Box<Request<SentBody>>,
+    spellings: Option<Spellings>,
     is_upgrade: bool,
 ) -> Result<Box<Reply>, Failure> {
     let backend = &lease.backend;
     let demand = Demand {
         lane: client.lane,
         is_http2: request.version() == Version::HTTP_2,
-        is_repeatable: route.retries > 0
-            && request.method().is_idempotent()
-            && request.body().bytes().is_some(),
+        is_repeatable: route.retries > 0 && request.method().is_idempotent() && request.body().is_in_memory(),
         reuse: route.reuse,
     };
-    let unsent =
-        |error, request: Request<RequestBody>| Failure::Connect(error, Box::new(request.into_body()));
+    let unsent = |error, request: Request<SentBody>| Failure::Connect(error, request.into_body());
     loop {
         let connected = match origin.is_private {
             true => Box::pin(private_connection(client, route, lease, origin.client_ip, demand)).await,
@@ -219,10 +227,11 @@ async fn send(
             Ok(connection) => connection,
             Err(error) => return Err(unsent(error, *request)),
         };
-        let failed = match connection.send(request, is_upgrade, route.has_nginx_defaults).await {
-            Ok(response) => {
+        let failed = match connection.send(request, is_upgrade, spellings.clone()).await {
+            Ok((response, spellings)) => {
                 let is_private = origin.is_private || message::has_connection_challenge(response.headers());
-                let mut reply = Box::new(Reply { response, buffered: Bytes::new(), connection, is_private });
+                let mut reply =
+                    Box::new(Reply { response, buffered: Bytes::new(), spellings, connection, is_private });
                 if is_private {
                     keep_private(client, lease, origin, demand, &mut reply);
                 }
@@ -247,7 +256,7 @@ async fn private_connection(
     lease: &Lease,
     client_ip: IpAddr,
     demand: Demand,
-) -> Result<Connection, ConnectError> {
+) -> Result<Box<Connection>, ConnectError> {
     let own = &client.begin_login().backends;
     let mut connection = loop {
         let Some(mut idle) = own.take(lease, client_ip, demand.is_http2) else {
@@ -306,12 +315,11 @@ async fn within<T>(
 
 /// Like [`tokio::time::timeout_at`], with the client's spare timer.
 async fn until<F: Future>(client: &Client, deadline: Time, mut work: Pin<&mut F>) -> Option<F::Output> {
-    let (spare, deadline) = (lock(&client.spare_timer).take(), instant(deadline));
-    let mut timer = spare.unwrap_or_else(|| Box::pin(tokio::time::sleep_until(deadline)));
-    timer.as_mut().reset(deadline);
+    let spare = lock(&client.spare_timer).take();
+    let mut timer = spare.unwrap_or_else(|| Timer::new(deadline));
     let output = poll_fn(|cx| match work.as_mut().poll(cx) {
         Poll::Ready(output) => Poll::Ready(Some(output)),
-        Poll::Pending => timer.as_mut().poll(cx).map(|()| None),
+        Poll::Pending => timer.poll_until(deadline, cx).map(|()| None),
     })
     .await;
     *lock(&client.spare_timer) = Some(timer);
@@ -350,14 +358,14 @@ async fn read_ahead(reply: &mut Reply) -> Result<Bytes, Failure> {
     Ok(in_one_piece.map_err(Failure::Broken)?.unwrap_or_else(|| buffer.freeze()))
 }
 
-fn as_http1(request: &mut Request<RequestBody>, upgrade: Option<&HeaderValue>) {
+fn as_http1(request: &mut Request<SentBody>, upgrade: Option<&HeaderValue>) {
     let has_length = request.body().size_hint().exact().is_some();
     let headers = request.headers_mut();
     if let Some(offer) = upgrade {
         headers.insert(header::UPGRADE, offer.clone());
         headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
     }
-    if headers.contains_key(header::TE) {
+    if message::has(headers, &header::TE) {
         headers.append(header::CONNECTION, HeaderValue::from_static("te"));
     }
     // Without this, hyper would drop the body of a GET.
@@ -367,7 +375,7 @@ fn as_http1(request: &mut Request<RequestBody>, upgrade: Option<&HeaderValue>) {
 }
 
 /// Moves `Host` into the URI. If it does not fit there, the header stays, and the backend judges.
-fn as_http2(request: &mut Request<RequestBody>, uses_tls: bool) {
+fn as_http2(request: &mut Request<SentBody>, uses_tls: bool) {
     *request.version_mut() = Version::HTTP_2;
     let authority = request.headers().get(header::HOST).map_or(&[][..], HeaderValue::as_bytes);
     let path = request.uri().path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
@@ -398,7 +406,8 @@ fn check_response(response: &mut Response<Incoming>, offer: Option<&HeaderValue>
 
 /// 500, 502, 503 and 504, and gRPC's INTERNAL, UNAVAILABLE and DATA_LOSS if the call ends with its headers.
 fn is_server_failure(response: &Response<Incoming>) -> bool {
-    let grpc_status = || response.headers().get(&GRPC_STATUS).map(HeaderValue::as_bytes);
+    let headers = response.headers();
+    let grpc_status = || message::has(headers, &GRPC_STATUS).then(|| headers[&GRPC_STATUS].as_bytes());
     matches!(response.status().as_u16(), 500 | 502..=504)
         || (response.body().is_end_stream() && matches!(grpc_status(), Some(b"13" | b"14" | b"15")))
 }

@@ -84,7 +84,7 @@ pub(super) async fn serve(
             look_up(client, &key, request).filter(|entry| entry.satisfies(&directives, now()))
         {
             route.stats.cache_hits.add(1);
-            return Ok(labelled(entry.respond(&request.head, now()).map(Content::from), "althing; hit"));
+            return Ok(labelled(respond(&entry, request), "althing; hit"));
         }
         if directives.only_if_cached {
             return Err(Refusal::NotCached);
@@ -139,7 +139,7 @@ async fn fetch(
     };
     if let Some(stale) = stale.filter(|_| response.status() == StatusCode::NOT_MODIFIED) {
         let entry = stale.refreshed(&request.head.headers, response.headers(), times);
-        let answer = entry.respond(&request.head, now()).map(Content::from);
+        let answer = respond(&entry, request);
         match admit(&entry) {
             true => cache.insert(fill, key, entry),
             false => cache.invalidate(&key),
@@ -149,7 +149,7 @@ async fn fetch(
     let entry = is_get
         .then(|| Entry::new(&request.head.headers, response.status(), response.headers(), times))
         .filter(admit)
-        .map(|entry| entry.with_spellings(response.extensions().get()));
+        .map(|entry| entry.with_spellings(&response.body().spellings));
     let Content { buffered, backend, .. } = response.body_mut();
     if let Some((entry, backend)) = entry.zip(backend.as_mut())
         && let Some(reservation) = cache.memory.try_reserve(buffered.len())
@@ -167,6 +167,11 @@ async fn fetch(
         });
     }
     Ok(labelled(response, "althing; fwd=miss"))
+}
+
+fn respond(entry: &Entry, request: &Outgoing) -> Response<Content> {
+    let response = entry.respond(&request.head, now());
+    response.map(|buffered| Content { buffered, spellings: entry.spellings.clone(), ..Content::default() })
 }
 
 /// The stored response that suits this caller. No other is revalidated either: a backend often compares validators before it looks at

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 
 use crate::files::FileBody;
+use crate::message::Spellings;
 use crate::routing::RouteSlot;
 use crate::upstream::BackendBody;
 
@@ -18,6 +19,8 @@ pub(super) struct Content {
     pub(super) backend: Option<Box<(BackendBody, RouteSlot)>>,
     /// In place of `backend`: a file, or a spool.
     pub(super) other: Option<Pin<Box<dyn Body<Data = Bytes, Error = io::Error> + Send>>>,
+    /// How the backend wrote the names of its head, on a route with nginx's defaults.
+    pub(super) spellings: Spellings,
 }
 
 impl From<FileBody> for Content {
@@ -31,7 +34,7 @@ impl From<FileBody> for Content {
 
 impl From<Bytes> for Content {
     fn from(buffered: Bytes) -> Content {
-        Content { buffered, backend: None, other: None }
+        Content { buffered, ..Content::default() }
     }
 }
 

@@ -1,7 +1,6 @@
 //! What the stages of a request share.
 
 use std::net::IpAddr;
-use std::pin::Pin;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
@@ -11,7 +10,6 @@ use http::HeaderValue;
 use http::request::Parts;
 use service_kit::{AllowList, Outbound};
 use serving::Lifecycle;
-use tokio::time::Sleep;
 use types::Time;
 
 use super::activity::Activity;
@@ -19,12 +17,14 @@ use super::attempt_spans::AttemptSpans;
 use super::connection_login::ConnectionLogin;
 use super::event_stream::EventStream;
 use super::site::Logins;
+use super::timer::Timer;
 use crate::access_log::AccessLog;
 use crate::cache::Cache;
 use crate::files::FileStore;
 use crate::memory::Pool;
-use crate::message::{Peer, RequestBody, Target};
+use crate::message::{Peer, RequestBody, Spellings, Target};
 use crate::routing::SharedTable;
+use crate::spelt_writes::NextHead;
 use crate::spool::SpoolSpace;
 use crate::stats::Stats;
 use crate::upstream::{Backend, Dialer};
@@ -66,8 +66,9 @@ pub(crate) struct Client {
     pub(crate) port: u16,
     pub(crate) peer: Peer,
     pub(crate) activity: Arc<Activity>,
-    /// The timer of its last attempt. Postponing a timer costs much less than starting and cancelling one.
-    pub(crate) spare_timer: Mutex<Option<Pin<Box<Sleep>>>>,
+    pub(crate) next_head: Arc<NextHead>,
+    /// The timer of its last attempt.
+    pub(crate) spare_timer: Mutex<Option<Timer>>,
     /// The event stream that hyper is sending over HTTP/1.1.
     pub(crate) event_stream: Mutex<Weak<EventStream>>,
     pub(crate) login: OnceLock<Box<ConnectionLogin>>,
@@ -76,6 +77,10 @@ pub(crate) struct Client {
 /// A request on its way to a backend.
 pub(super) struct Outgoing {
     pub(super) head: Parts,
+    /// Whether each attempt has to add the forwarding headers, which `head` then lacks. That leaves less to copy for a retry.
+    pub(super) lacks_forwarding: bool,
+    /// How the client wrote the names of its head, on a route with nginx's defaults.
+    pub(super) spellings: Spellings,
     /// `None` once an attempt has begun to stream it.
     pub(super) body: Option<RequestBody>,
     pub(super) is_grpc: bool,
@@ -96,6 +101,28 @@ pub(super) struct Outgoing {
     pub(super) is_personal: bool,
     /// Whether a header rule may have passed its cookies or its `Authorization` on under another name.
     pub(super) has_moved_credentials: bool,
+}
+
+impl Outgoing {
+    #[inline]
+    pub(super) fn new(head: Parts, body: RequestBody, client_ip: IpAddr) -> Outgoing {
+        Outgoing {
+            head,
+            lacks_forwarding: false,
+            spellings: Spellings::default(),
+            body: Some(body),
+            is_grpc: false,
+            upgrade: None,
+            affinity: None,
+            is_private: false,
+            login_affinity: None,
+            client_ip,
+            target: Target::default(),
+            pool: 0,
+            is_personal: false,
+            has_moved_credentials: false,
+        }
+    }
 }
 
 /// What was tried for a request.

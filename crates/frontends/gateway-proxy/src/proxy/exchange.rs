@@ -12,7 +12,7 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Response, Uri, Version, header};
 use hyper::body::{Body, Frame, SizeHint};
 use tokio::sync::oneshot;
-use trace_spans::{ProxiedRequest, Span, TraceId};
+use trace_spans::{ProxiedRequest, Span, Tick, TraceId};
 use types::Time;
 
 use super::activity::Head;
@@ -74,12 +74,13 @@ pub(crate) struct ResponseBody {
 
 impl Exchange {
     pub(super) fn begin(client: Arc<Client>, head: &mut Parts) -> Box<Exchange> {
-        let (ids, span) = Ids::of_request(&mut head.headers);
+        let began = now();
+        let (ids, span) = Ids::of_request(&mut head.headers, began);
         let raw_head = client.activity.begin_request();
         let has_two_lengths = message::has(&head.headers, &header::TRANSFER_ENCODING)
             && raw_head.as_ref().is_some_and(Head::has_content_length);
         Box::new(Exchange {
-            began: now(),
+            began,
             span,
             progress: Progress {
                 ids,
@@ -122,7 +123,8 @@ impl Exchange {
             route.as_ref().filter(|it| it.settings.has_nginx_defaults && version != Version::HTTP_2)
         {
             let site = route.settings.site.as_deref().unwrap_or(&self.client.shared.blank_site);
-            message::spell_response(&mut response, site);
+            let received = std::mem::take(&mut response.body_mut().spellings);
+            self.client.next_head.spell(received.for_response(site));
         }
         // A refused gRPC call has the HTTP status 200, which would hide it from the metrics.
         self.status = self.refusal.map_or(response.status(), Refusal::status).as_u16();
@@ -179,15 +181,18 @@ impl Exchange {
             _ => {}
         }
         trail.spans.visit(now, ids.first_attempt, |attempts| {
-            self.span.end_proxied(&ProxiedRequest {
-                method: self.method.as_str(),
-                route: route.as_ref().map(|route| route.settings.name.as_str()),
-                path: self.uri.path(),
-                status: self.status,
-                client: self.client_ip,
-                refusal: self.refusal.map(Refusal::code),
-                attempts,
-            })
+            self.span.end_proxied(
+                Tick(now.0),
+                &ProxiedRequest {
+                    method: self.method.as_str(),
+                    route: route.as_ref().map(|route| route.settings.name.as_str()),
+                    path: self.uri.path(),
+                    status: self.status,
+                    client: self.client_ip,
+                    refusal: self.refusal.map(Refusal::code),
+                    attempts,
+                },
+            )
         })
     }
 }

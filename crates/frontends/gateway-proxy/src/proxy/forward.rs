@@ -129,7 +129,7 @@ fn respond(
     finished: Finished,
     slot: RouteSlot,
 ) -> Result<Response<Content>, Refusal> {
-    let Reply { mut response, buffered, connection, is_private } =
+    let Reply { mut response, buffered, spellings, connection, is_private } =
         *finished.result.map_err(|failure| failure.refusal())?;
     request.is_private |= is_private;
     let idle_timeout = route.settings.timeouts.idle;
@@ -149,7 +149,7 @@ fn respond(
     let buffers = count_download(&response, request.head.method.is_safe())?;
     Ok(response.map(|incoming| {
         let body = BackendBody::new(incoming, connection, finished.lease, idle_timeout, buffers);
-        Content { buffered, backend: Some(Box::new((body, slot))), other: None }
+        Content { buffered, backend: Some(Box::new((body, slot))), other: None, spellings }
     }))
 }
 
@@ -260,11 +260,9 @@ impl<'a> Call<'a> {
         self.trail.attempts += 1;
         self.trail.backend = Some(lease.backend.clone());
         self.trail.spans.begin(&lease, &mut self.request.head.headers);
-        let body = &mut self.request.body;
-        let body = body.as_ref().and_then(RequestBody::try_clone).or_else(|| body.take()).unwrap_or_default();
         let own_timeout = self.route.settings.timeouts.attempt.filter(|_| self.is_repeatable);
         let deadline = own_timeout.map(|timeout| now() + timeout).into_iter().chain(self.deadline).min();
-        Attempt::new(self.client, &self.route.settings, self.request, (lease, body), deadline)
+        Attempt::new(self.client, &self.route.settings, self.request, lease, deadline)
     }
 
     /// Adds an attempt to the trail, and returns whether another is safe and of use.
@@ -283,7 +281,7 @@ impl<'a> Call<'a> {
         }
         self.trail.spans.end(&finished.lease, result);
         if let Err(Failure::Connect(_, unsent)) = &mut finished.result {
-            self.request.body = Some(std::mem::take(&mut **unsent));
+            self.request.body = Some(std::mem::take(unsent).into_inner());
             return true;
         }
         if let Err(Failure::Unprocessed(_, copy)) = &mut finished.result {

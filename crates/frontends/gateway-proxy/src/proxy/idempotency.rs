@@ -121,7 +121,14 @@ pub(super) async fn serve(
     let (client, route, mut request) = (
         client.clone(),
         route.clone(),
-        Outgoing { head, body: Some(body), target: request.target.clone(), upgrade: None, ..*request },
+        Outgoing {
+            head,
+            spellings: std::mem::take(&mut request.spellings),
+            body: Some(body),
+            target: request.target.clone(),
+            upgrade: None,
+            ..*request
+        },
     );
     // A task of its own goes on if the client leaves, so that the client's retry finds the response.
     let trace = trace_spans::current();

@@ -20,6 +20,7 @@ mod gzip;
 mod idempotency;
 mod site;
 mod tcp;
+mod timer;
 mod tunnel;
 
 use std::pin::{Pin, pin};
@@ -65,27 +66,18 @@ impl Service<Request<Incoming>> for Handler {
 }
 
 fn handle(client: Arc<Client>, request: Request<Incoming>) -> Answer {
-    let (mut head, body) = request.into_parts();
-    let mut exchange = Exchange::begin(client, &mut head);
-    exchange.bytes_in = body.size_hint().lower();
-    let (is_grpc, upgrade) = (message::is_grpc(&head), message::offered_upgrade(&head));
-    let (version, body) = (head.version, RequestBody::new(body, is_grpc));
+    let (head, body) = request.into_parts();
+    let (version, is_grpc, bytes_in) = (head.version, message::is_grpc(&head), body.size_hint().lower());
+    let body = RequestBody::new(body, is_grpc);
     let upload = body.upload();
-    let asks_to_close = message::asks_to_close(&head.headers);
-    let mut request = Outgoing {
-        head,
-        body: Some(body),
-        is_grpc,
-        upgrade,
-        affinity: None,
-        is_private: false,
-        login_affinity: None,
-        client_ip: exchange.client_ip,
-        target: Target::default(),
-        pool: 0,
-        is_personal: false,
-        has_moved_credentials: false,
-    };
+    // Boxed, so that it is written once and never moved.
+    let mut request = Box::write(Box::new_uninit(), Outgoing::new(head, body, client.peer.ip()));
+    let mut exchange = Exchange::begin(client, &mut request.head);
+    exchange.bytes_in = bytes_in;
+    request.client_ip = exchange.client_ip;
+    request.is_grpc = is_grpc;
+    request.upgrade = message::offered_upgrade(&request.head);
+    let asks_to_close = message::asks_to_close(&request.head.headers);
     Box::pin(async move {
         let Exchange { client, span, progress, .. } = &mut *exchange;
         let result = span.scope(pin!(process(client, &mut request, progress))).await;
@@ -144,6 +136,16 @@ async fn process(
     };
     route.check_address(request.client_ip)?;
     message::prepare_request(&mut request.head, &request.target, &client.peer)?;
+    if route.reads_forwarding {
+        message::add_forwarding(
+            &mut request.head.headers,
+            request.head.version,
+            &request.target,
+            &client.peer,
+        );
+    } else {
+        request.lacks_forwarding = true;
+    }
     progress.ids.write_request(&mut request.head.headers);
     if route.settings.rate_limit.is_some() {
         Box::pin(route.check_rate(&client.shared.link, Some(&request.head), request.client_ip)).await?;

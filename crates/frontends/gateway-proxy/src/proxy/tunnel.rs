@@ -14,7 +14,7 @@ use types::sync::lock;
 
 use super::context::Shared;
 use crate::upstream::{Lease, Upstream};
-use crate::util::{Stream, instant, now};
+use crate::util::{Stream, now, sleep_until};
 
 /// A buffer starts small, for the sake of idle tunnels, and doubles whenever a read fills it.
 const BUFFER_BYTES_MIN: usize = 2 << 10;
@@ -117,6 +117,6 @@ async fn idle(last_active: &Mutex<Time>, timeout: Option<Duration>) {
         if deadline <= now() {
             return;
         }
-        tokio::time::sleep_until(instant(deadline)).await;
+        sleep_until(deadline).await;
     }
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use balancing::ReadWriteSplit;
 use gateway_control::Link;
-use gateway_routes::Route;
+use gateway_routes::{KeySource, Route};
 use http::request::Parts;
 
 use super::rate::Limiter;
@@ -24,6 +24,8 @@ pub(crate) struct ActiveRoute {
     limiter: Option<Arc<Limiter>>,
     /// Part of every cache key. It changes when the route leads to other backends, whose responses differ.
     pub(crate) cache_generation: u64,
+    /// Whether a key of a request may be made of the forwarding headers that the gateway adds.
+    pub(crate) reads_forwarding: bool,
 }
 
 pub(crate) struct Replicas {
@@ -81,7 +83,16 @@ impl ActiveRoute {
                 && old.pools.iter().map(Arc::as_ptr).eq(pools.iter().map(Arc::as_ptr))
         });
         let cache_generation = same_origin.map_or_else(rand::random, |old| old.cache_generation);
-        ActiveRoute { settings, stats, pools, holders, replicas, limiter, cache_generation }
+        let keys = [
+            Some(&settings.hash_by),
+            settings.split_by.as_ref(),
+            settings.split.as_ref().map(|split| &split.by),
+            settings.rate_limit.as_ref().map(|limit| &limit.by),
+        ];
+        let reads_forwarding = settings.cache
+            || settings.idempotency.is_some()
+            || keys.iter().any(|key| matches!(key, Some(KeySource::Header(_))));
+        ActiveRoute { settings, stats, pools, holders, replicas, limiter, cache_generation, reads_forwarding }
     }
 
     pub(crate) fn upstreams(&self) -> impl Iterator<Item = &Arc<Upstream>> {

@@ -19,6 +19,7 @@ use types::sync::lock;
 use super::event_writer::{Ending, EventWriter};
 use super::io::ClientIo;
 use crate::proxy::{Client, Handler};
+use crate::spelt_writes::SpeltWrites;
 use crate::util::now;
 
 pub(super) const HEAD_BYTES_MAX: usize = 64 << 10;
@@ -35,7 +36,7 @@ pub(super) struct Http1 {
 }
 
 enum State {
-    Active(Box<UpgradeableConnection<TokioIo<ClientIo>, Handler>>),
+    Active(Box<UpgradeableConnection<TokioIo<SpeltWrites<ClientIo>>, Handler>>),
     Parked { io: ClientIo, since: Time },
     Streaming(Box<(ClientIo, EventWriter)>),
     Closed,
@@ -61,7 +62,7 @@ impl Http1 {
         if let State::Active(connection) = std::mem::replace(&mut self.state, State::Closed)
             && let Some(parts) = connection.into_parts()
         {
-            let mut io = parts.io.into_inner();
+            let mut io = parts.io.into_inner().stream;
             io.stream.hooks.release();
             // The beginning of a pipelined request, if there is one.
             io.hooks.prefix = [parts.read_buf, io.hooks.prefix].concat().into();
@@ -125,6 +126,9 @@ fn activate(client: &Arc<Client>, io: ClientIo) -> State {
         .header_read_timeout(None)
         .max_header_size(HEAD_BYTES_MAX)
         .max_buf_size(BUFFER_BYTES_MAX)
-        .serve_connection(TokioIo::new(io), Handler(client.clone()));
+        .serve_connection(
+            TokioIo::new(SpeltWrites::new(io, client.next_head.clone())),
+            Handler(client.clone()),
+        );
     State::Active(Box::new(connection.with_upgrades()))
 }

@@ -43,6 +43,7 @@ impl ClientHooks {
 }
 
 impl Hooks for ClientHooks {
+    #[inline]
     fn poll_read(
         &mut self,
         stream: Pin<&mut impl AsyncRead>,

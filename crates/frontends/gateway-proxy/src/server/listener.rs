@@ -225,6 +225,7 @@ impl Port {
             port: self.number,
             peer,
             activity: Arc::default(),
+            next_head: Arc::default(),
             spare_timer: Mutex::default(),
             event_stream: Mutex::default(),
             login: OnceLock::new(),

@@ -34,17 +34,18 @@ struct Lane {
 }
 
 #[derive(Default)]
+#[expect(clippy::vec_box, reason = "a connection keeps its box while a request has it")]
 struct State {
     addresses: Addresses,
     /// HTTP/1.1 connections, the most recently used last.
-    idle: Vec<Connection>,
+    idle: Vec<Box<Connection>>,
     /// One that is removed from here finishes its streams, and then closes with GOAWAY.
-    http2: Vec<Connection>,
+    http2: Vec<Box<Connection>>,
 }
 
 impl Backend {
     /// An open connection, or else the address whose turn it is, for [`connect`](Backend::connect).
-    pub(crate) fn reuse(&self, now: Time, demand: Demand) -> Result<Connection, Option<SocketAddr>> {
+    pub(crate) fn reuse(&self, now: Time, demand: Demand) -> Result<Box<Connection>, Option<SocketAddr>> {
         let mut state = self.state(demand.lane);
         let peer = state.addresses.choose(now);
         peer.and_then(|peer| state.take(now, peer, demand)).ok_or(peer)
@@ -56,7 +57,7 @@ impl Backend {
         peer: Option<SocketAddr>,
         demand: Demand,
         limit: Duration,
-    ) -> Result<Connection, ConnectError> {
+    ) -> Result<Box<Connection>, ConnectError> {
         let open = |peer| async move {
             let _opening =
                 if demand.is_http2 { Some(self.lanes[demand.lane].opening.lock().await) } else { None };
@@ -76,7 +77,7 @@ impl Backend {
         dialer: &Dialer,
         demand: Demand,
         limit: Duration,
-    ) -> Result<Connection, ConnectError> {
+    ) -> Result<Box<Connection>, ConnectError> {
         let peer = self.state(demand.lane).addresses.choose(now());
         self.try_addresses(dialer, demand.lane, peer, limit, |peer| self.open(dialer, peer, demand)).await
     }
@@ -95,19 +96,19 @@ impl Backend {
     }
 
     /// Takes back a connection whose response has been read to its end.
-    pub(super) fn recycle(self: &Arc<Self>, mut connection: Connection) {
+    pub(super) fn recycle(self: &Arc<Self>, mut connection: Box<Connection>, ended_at: Time) {
         if let Some(owner) = connection.owner.take() {
             return owner.keep(self, connection);
         }
         let Demand { lane, reuse, .. } = connection.demand;
-        let Some(sender) = connection.end_request().filter(|_| !reuse.idle.is_zero()) else { return };
+        let Some(sender) = connection.end_request(ended_at).filter(|_| !reuse.idle.is_zero()) else { return };
         if sender.is_ready() {
             self.state(lane).idle.push(connection);
         } else if let (false, Ok(runtime)) = (sender.is_closed(), tokio::runtime::Handle::try_current()) {
             // The request's body is still being sent.
             let backend = self.clone();
             runtime.spawn(async move {
-                if let Some(sender) = connection.end_request()
+                if let Some(sender) = connection.end_request(ended_at)
                     && sender.ready().await.is_ok()
                 {
                     backend.state(lane).idle.push(connection);
@@ -126,7 +127,7 @@ impl Backend {
         dialer: &Dialer,
         peer: SocketAddr,
         demand: Demand,
-    ) -> Result<Connection, ConnectError> {
+    ) -> Result<Box<Connection>, ConnectError> {
         let alpn: &[u8] = if demand.is_http2 { b"h2" } else { b"http/1.1" };
         let (stream, socket) = dialer.connect(&self.address, peer, &[], Some(alpn)).await?;
         let read_limit = ReadLimit::new((!demand.is_http2).then(|| dialer.read_buffers.clone()));
@@ -177,17 +178,20 @@ impl Backend {
 }
 
 impl State {
-    fn take(&mut self, now: Time, peer: SocketAddr, demand: Demand) -> Option<Connection> {
+    fn take(&mut self, now: Time, peer: SocketAddr, demand: Demand) -> Option<Box<Connection>> {
         if demand.is_http2 {
             self.http2.retain(|connection| connection.suits(now, &demand));
             return self
                 .http2
                 .iter()
                 .filter(|connection| connection.peer == peer)
-                .find_map(Connection::share);
+                .find_map(|connection| connection.share());
         }
         loop {
-            let mut connection = self.idle.remove(self.idle.iter().rposition(|idle| idle.peer == peer)?);
+            let mut connection = match self.idle.pop_if(|latest| latest.peer == peer) {
+                Some(latest) => latest,
+                None => self.idle.remove(self.idle.iter().rposition(|idle| idle.peer == peer)?),
+            };
             if connection.suits(now, &demand) {
                 (connection.demand, connection.is_reused) = (demand, true);
                 return Some(connection);
@@ -226,9 +230,9 @@ impl BackendCache {
             let Some(backend) = backend.upgrade() else { return false };
             for lane in &backend.lanes {
                 let mut state = lock(&lane.state);
-                state.idle.retain(is_usable);
+                state.idle.retain(|connection| is_usable(connection));
                 state.idle.iter_mut().for_each(|connection| connection.watch_if_idle(now));
-                state.http2.retain(is_usable);
+                state.http2.retain(|connection| is_usable(connection));
             }
             true
         });

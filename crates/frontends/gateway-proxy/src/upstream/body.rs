@@ -9,19 +9,22 @@ use budget::memory::Buffer;
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::time::Sleep;
+use types::Time;
 
 use super::connection::Connection;
 use super::pool::Lease;
 use crate::memory::{Reservation, guarded};
+use crate::util::now;
 
 pub(crate) struct BackendBody {
     incoming: Incoming,
-    connection: Option<Connection>,
+    connection: Option<Box<Connection>>,
     lease: Lease,
     idle_timeout: Option<Duration>,
     /// Set only while the backend is silent, so a response that arrives whole costs no timer.
     silence: Option<Pin<Box<Sleep>>>,
-    has_ended: bool,
+    /// `None` until all of it has been read.
+    ended_at: Option<Time>,
     recorder: Option<Box<Recorder>>,
     /// What the connections hold of it while the client is slow.
     _buffers: Buffer,
@@ -39,12 +42,12 @@ pub(crate) struct Recorder {
 impl BackendBody {
     pub(crate) fn new(
         incoming: Incoming,
-        connection: Connection,
+        connection: Box<Connection>,
         lease: Lease,
         idle_timeout: Option<Duration>,
         buffers: Buffer,
     ) -> BackendBody {
-        let has_ended = incoming.is_end_stream();
+        let ended_at = incoming.is_end_stream().then(|| lease.reported_at.unwrap_or_else(now));
         BackendBody {
             _buffers: buffers,
             incoming,
@@ -52,7 +55,7 @@ impl BackendBody {
             lease,
             idle_timeout,
             silence: None,
-            has_ended,
+            ended_at,
             recorder: None,
         }
     }
@@ -74,7 +77,7 @@ impl BackendBody {
             Some(_) => return,
             None => {}
         }
-        if self.has_ended {
+        if self.is_end_stream() {
             (recorder.on_end)(guarded(recorder.copy.into_boxed_slice().into(), recorder.reservation));
         } else {
             self.recorder = Some(recorder);
@@ -87,7 +90,7 @@ impl Body for BackendBody {
     type Error = io::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        if self.has_ended {
+        if self.is_end_stream() {
             return Poll::Ready(None);
         }
         let BackendBody { incoming, connection, .. } = &mut *self;
@@ -102,13 +105,14 @@ impl Body for BackendBody {
         };
         self.silence = None;
         let frame = frame.transpose()?;
-        self.has_ended = frame.as_ref().is_none_or(Frame::is_trailers) || self.incoming.is_end_stream();
+        let has_ended = frame.as_ref().is_none_or(Frame::is_trailers) || self.incoming.is_end_stream();
+        self.ended_at = has_ended.then(now);
         self.observe(frame.as_ref());
         Poll::Ready(frame.map(Ok))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.has_ended
+        self.ended_at.is_some()
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -119,8 +123,8 @@ impl Body for BackendBody {
 impl Drop for BackendBody {
     /// A connection with unread body is closed, never reused.
     fn drop(&mut self) {
-        if let Some(connection) = self.connection.take().filter(|_| self.has_ended) {
-            self.lease.backend.recycle(connection);
+        if let Some((connection, ended_at)) = self.connection.take().zip(self.ended_at) {
+            self.lease.backend.recycle(connection, ended_at);
         }
     }
 }

@@ -25,9 +25,10 @@ use super::events::EventReader;
 use super::lenient::{Leniency, LenientReads};
 use super::loan::{BackendStream, LentStream, Loan};
 use super::private::Owner;
-use crate::message::{RequestBody, asks_to_close, elements, has};
+use crate::message::{SentBody, Spellings, asks_to_close, elements, has};
 use crate::read_limit::LimitedReads;
 use crate::socket::SocketHandle;
+use crate::spelt_writes::{NextHead, SpeltWrites};
 use crate::util::now;
 
 /// The most that hyper buffers of a response, which also bounds its headers.
@@ -56,7 +57,8 @@ pub(crate) struct Demand {
     pub(crate) reuse: Reuse,
 }
 
-/// An HTTP/1.1 connection, or one stream of an HTTP/2 connection.
+/// An HTTP/1.1 connection, or one stream of an HTTP/2 connection. It is boxed, because each request moves it from its pool to a
+/// response and back.
 pub(crate) struct Connection {
     sender: Sender,
     pub(super) peer: SocketAddr,
@@ -70,7 +72,7 @@ pub(crate) struct Connection {
 
 enum Sender {
     Http1(Box<Http1>),
-    Http2(http2::SendRequest<RequestBody>, Arc<Streams>),
+    Http2(http2::SendRequest<SentBody>, Arc<Streams>),
     /// An HTTP/1 connection while it carries an event stream. `None` only while it turns back.
     Events(Option<Box<Events>>),
 }
@@ -82,14 +84,14 @@ struct Events {
     is_last: bool,
 }
 
-/// Boxed, because a connection is moved from its pool to a response and back for each request.
 struct Http1 {
-    sender: http1::SendRequest<RequestBody>,
+    sender: http1::SendRequest<SentBody>,
     driver: Driver,
     idle_since: Time,
     announced_idle: Option<Duration>,
     socket: SocketHandle,
     leniency: Arc<Leniency>,
+    next_head: Arc<NextHead>,
     loan: Arc<Loan>,
 }
 
@@ -103,7 +105,7 @@ struct Streams {
 pub(crate) struct SendError {
     pub(crate) error: hyper::Error,
     /// The request, if no byte of it was sent.
-    pub(crate) unsent: Option<Box<Request<RequestBody>>>,
+    pub(crate) unsent: Option<Box<Request<SentBody>>>,
 }
 
 impl Connection {
@@ -112,32 +114,39 @@ impl Connection {
         socket: SocketHandle,
         peer: SocketAddr,
         demand: Demand,
-    ) -> Result<Connection, ConnectError> {
+    ) -> Result<Box<Connection>, ConnectError> {
         let sender = if demand.is_http2 {
             open_http2(TokioIo::new(stream)).await?
         } else {
             Sender::Http1(Http1::new(HookedIo::new(stream, LenientReads::default()), socket))
         };
-        Ok(Connection { sender, peer, demand, opened_at: now(), is_reused: false, owner: None })
+        Ok(Box::new(Connection { sender, peer, demand, opened_at: now(), is_reused: false, owner: None }))
     }
 
-    /// With `is_lenient`, an HTTP/1 response is read as nginx reads it, and has its spellings in its extensions.
+    /// With `spellings`, HTTP/1 is spoken as nginx speaks it: the request's names keep their case, and the response may be sloppy.
+    /// The response's own spellings are then returned with it.
     pub(crate) async fn send(
         &mut self,
-        mut request: Box<Request<RequestBody>>,
+        mut request: Box<Request<SentBody>>,
         is_upgrade: bool,
-        is_lenient: bool,
-    ) -> Result<Response<Incoming>, SendError> {
+        spellings: Option<Spellings>,
+    ) -> Result<(Response<Incoming>, Spellings), SendError> {
+        let mut received = Spellings::default();
         let sent = match &mut self.sender {
             Sender::Http1(http1) => {
-                let Http1 { sender, driver, announced_idle, socket, leniency, loan, .. } = &mut **http1;
+                let Http1 { sender, driver, announced_idle, socket, leniency, next_head, loan, .. } =
+                    &mut **http1;
+                let is_lenient = spellings.is_some();
                 leniency.set(is_lenient);
+                if let Some(spellings) = spellings {
+                    next_head.spell(spellings);
+                }
                 let Reuse { idle, age } = self.demand.reuse;
                 if (idle.is_zero() || age.is_zero()) && !is_upgrade && self.owner.is_none() {
                     request.headers_mut().append(header::CONNECTION, HeaderValue::from_static("close"));
                     loan.set_last();
                 }
-                loan.allow_end_at_head(request.body().bytes().is_some() && request.method() != Method::HEAD);
+                loan.allow_end_at_head(request.body().is_in_memory() && request.method() != Method::HEAD);
                 let is_small =
                     request.body().size_hint().exact().is_some_and(|bytes| bytes <= UNREAD_BYTES_MAX);
                 if !is_small || is_upgrade {
@@ -145,12 +154,11 @@ impl Connection {
                     driver.detach();
                 }
                 let mut response = pin!(sender.try_send_request(*request));
-                let mut sent =
-                    poll_fn(|cx| driver.poll_for(cx, false, |cx| response.as_mut().poll(cx))).await;
-                if let Ok(response) = &mut sent {
+                let sent = poll_fn(|cx| driver.poll_for(cx, false, |cx| response.as_mut().poll(cx))).await;
+                if let Ok(response) = &sent {
                     *announced_idle = keep_alive(response.headers());
                     if is_lenient {
-                        response.extensions_mut().insert(leniency.take_spellings());
+                        received = leniency.take_spellings();
                     }
                 }
                 sent
@@ -158,13 +166,15 @@ impl Connection {
             Sender::Http2(sender, _) => sender.try_send_request(*request).await,
             Sender::Events(_) => unreachable!("a connection is reused only after its response has ended"),
         };
-        if let Ok(response) = &sent {
-            self.take_event_stream(response);
+        match sent {
+            Ok(response) => {
+                self.take_event_stream(&response);
+                Ok((response, received))
+            }
+            Err(mut error) => {
+                Err(SendError { unsent: error.take_message().map(Box::new), error: error.into_error() })
+            }
         }
-        sent.map_err(|mut error| SendError {
-            unsent: error.take_message().map(Box::new),
-            error: error.into_error(),
-        })
     }
 
     /// Frees hyper's state, if the stream has been returned after the head of `response`.
@@ -262,19 +272,21 @@ impl Connection {
     }
 
     /// Another stream, if this is HTTP/2 and the backend allows one.
-    pub(super) fn share(&self) -> Option<Connection> {
+    pub(super) fn share(&self) -> Option<Box<Connection>> {
         let Sender::Http2(sender, streams) = &self.sender else { return None };
         let has_room = Arc::strong_count(streams) <= streams.limit.load(Relaxed).min(STREAMS_MAX);
-        has_room.then(|| Connection {
-            sender: Sender::Http2(sender.clone(), streams.clone()),
-            is_reused: true,
-            owner: None,
-            ..*self
+        has_room.then(|| {
+            Box::new(Connection {
+                sender: Sender::Http2(sender.clone(), streams.clone()),
+                is_reused: true,
+                owner: None,
+                ..*self
+            })
         })
     }
 
     /// Notes the end of a response. Returns the sender of an HTTP/1.1 connection, which has to go back to the pool.
-    pub(super) fn end_request(&mut self) -> Option<&mut http1::SendRequest<RequestBody>> {
+    pub(super) fn end_request(&mut self, ended_at: Time) -> Option<&mut http1::SendRequest<SentBody>> {
         match &mut self.sender {
             Sender::Events(_) => None,
             Sender::Http1(http1) if http1.loan.is_last() => {
@@ -282,14 +294,14 @@ impl Connection {
                 None
             }
             Sender::Http1(http1) => {
-                http1.idle_since = now();
+                http1.idle_since = ended_at;
                 if !http1.sender.is_ready() {
                     http1.driver.detach();
                 }
                 Some(&mut http1.sender)
             }
             Sender::Http2(_, streams) => {
-                streams.used_at.store(now().0, Relaxed);
+                streams.used_at.fetch_max(ended_at.0, Relaxed);
                 None
             }
         }
@@ -311,7 +323,8 @@ impl Http1 {
     fn new(stream: BackendStream, socket: SocketHandle) -> Box<Http1> {
         let leniency = stream.hooks.shared();
         let loan = Arc::new(Loan::default());
-        let io = TokioIo::new(LentStream::new(stream, loan.clone()));
+        let next_head = Arc::new(NextHead::default());
+        let io = TokioIo::new(SpeltWrites::new(LentStream::new(stream, loan.clone()), next_head.clone()));
         let handshake =
             http1::Builder::new().max_buf_size(BUFFER_BYTES_MAX).max_headers(HEADERS_MAX).handshake(io);
         let Poll::Ready(Ok((sender, connection))) =
@@ -320,7 +333,16 @@ impl Http1 {
             unreachable!("hyper's handshake for HTTP/1 only builds its state")
         };
         let driver = Driver::new(Box::pin(connection.with_upgrades()));
-        Box::new(Http1 { sender, driver, idle_since: now(), announced_idle: None, socket, leniency, loan })
+        Box::new(Http1 {
+            sender,
+            driver,
+            idle_since: now(),
+            announced_idle: None,
+            socket,
+            leniency,
+            next_head,
+            loan,
+        })
     }
 }
 
@@ -343,7 +365,7 @@ async fn open_http2(io: TokioIo<LimitedReads>) -> Result<Sender, ConnectError> {
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_header_list_size(BUFFER_BYTES_MAX as u32)
-        .handshake::<_, RequestBody>(io)
+        .handshake::<_, SentBody>(io)
         .await?;
     // A request beyond the backend's limit would queue behind streams that may never end. hyper has no event for SETTINGS.
     while connection.current_max_send_streams() == 0 {

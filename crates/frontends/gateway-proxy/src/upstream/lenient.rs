@@ -19,12 +19,14 @@ use tokio::io::{AsyncRead, ReadBuf};
 use types::sync::lock;
 
 use crate::message::Spellings;
+use crate::util::Alphabet;
 
 /// The rest of a longer head is left to hyper, which has a limit.
 const TIDIED_BYTES_MAX: usize = 128 << 10;
 const FRAMING: [&[u8]; 2] = [b"content-length", b"transfer-encoding"];
 /// The printable characters that a header's name cannot have (RFC 9110 §5.6.2).
 const DELIMITERS: &[u8] = b"\"(),/;<=>?@[\\]{}";
+static IN_USUAL_NAME: Alphabet = Alphabet::alphanumeric_and(b"-_");
 
 /// What the sender of a request shares with its connection's stream.
 #[derive(Default)]
@@ -78,10 +80,27 @@ impl LenientReads {
     pub(super) fn shared(&self) -> Arc<Leniency> {
         self.shared.clone()
     }
-}
 
-impl Hooks for LenientReads {
-    fn poll_read(
+    #[inline]
+    fn poll_stream(
+        &self,
+        stream: Pin<&mut impl AsyncRead>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match ready!(stream.poll_read(cx, buf)) {
+            // A body that has a length or chunks is still known to be cut short.
+            Err(error)
+                if error.kind() == io::ErrorKind::UnexpectedEof && self.shared.is_wanted.load(Relaxed) =>
+            {
+                Poll::Ready(Ok(()))
+            }
+            read => Poll::Ready(read),
+        }
+    }
+
+    #[inline(never)]
+    fn poll_head(
         &mut self,
         mut stream: Pin<&mut impl AsyncRead>,
         cx: &mut Context<'_>,
@@ -89,15 +108,17 @@ impl Hooks for LenientReads {
     ) -> Poll<io::Result<()>> {
         while self.output.is_empty() {
             let before = buf.filled().len();
-            match ready!(stream.as_mut().poll_read(cx, buf)) {
-                // A body that has a length or chunks is still known to be cut short.
-                Err(error)
-                    if error.kind() == io::ErrorKind::UnexpectedEof
-                        && self.shared.is_wanted.load(Relaxed) => {}
-                read => read?,
-            }
+            ready!(self.poll_stream(stream.as_mut(), cx, buf))?;
             let Some(head) = &mut self.head else { return Poll::Ready(Ok(())) };
-            self.output = head.feed(&buf.filled()[before..]).into();
+            let input = &buf.filled()[before..];
+            if head.size_bytes == 0
+                && let Some(spellings) = names_if_tidy(input)
+            {
+                *lock(&self.shared.spellings) = spellings;
+                self.head = None;
+                return Poll::Ready(Ok(()));
+            }
+            self.output = head.feed(input).into();
             buf.set_filled(before);
             if let Some(head) = self.head.take_if(|head| head.stage == Stage::Ended) {
                 *lock(&self.shared.spellings) = head.spellings;
@@ -107,6 +128,21 @@ impl Hooks for LenientReads {
         let count = self.output.len().min(buf.remaining());
         buf.put_slice(&self.output.split_to(count));
         Poll::Ready(Ok(()))
+    }
+}
+
+impl Hooks for LenientReads {
+    #[inline]
+    fn poll_read(
+        &mut self,
+        stream: Pin<&mut impl AsyncRead>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.head.is_none() && self.output.is_empty() {
+            return self.poll_stream(stream, cx, buf);
+        }
+        self.poll_head(stream, cx, buf)
     }
 
     fn on_written(&mut self, _bytes: &[u8]) {
@@ -169,6 +205,38 @@ impl Head {
     }
 }
 
+/// The names of a final head that has arrived whole and needs no repair, as nearly all do. Such input passes without a copy.
+fn names_if_tidy(input: &[u8]) -> Option<Spellings> {
+    let [b'0' | b'1', b' ', b'2'..=b'9', ..] = input.strip_prefix(b"HTTP/1.")? else { return None };
+    let mut spellings = Spellings::default();
+    let mut start = 0;
+    for (earlier_lines, end) in memchr::memchr_iter(b'\n', input).enumerate() {
+        let line = input[start..end].strip_suffix(b"\r")?;
+        start = end + 1;
+        if line.is_empty() {
+            // The two at the end of each line must be the only ones.
+            return (count_controls(&input[..start]) == 2 * (earlier_lines + 1)).then_some(spellings);
+        }
+        if earlier_lines > 0 {
+            let (name, rest) = line.split_at(line.iter().position(|byte| !IN_USUAL_NAME.has(*byte))?);
+            if !rest.starts_with(b":") {
+                return None;
+            }
+            spellings.push(name);
+        }
+    }
+    None
+}
+
+/// Sums in single bytes, so that the compiler can look at a whole chunk at once.
+fn count_controls(bytes: &[u8]) -> usize {
+    let count = |chunk: &[u8]| {
+        usize::from(chunk.iter().fold(0_u8, |sum, byte| sum.wrapping_add(byte.is_ascii_control().into())))
+    };
+    let (chunks, rest) = bytes.as_chunks::<16>();
+    chunks.iter().map(|chunk| count(chunk)).sum::<usize>() + count(rest)
+}
+
 /// Leaves one space before the code, and returns the stage that follows.
 fn tidy_status(line: &[u8], output: &mut Vec<u8>) -> Stage {
     let (version, rest) = line.split_at(line.iter().position(|byte| *byte == b' ').map_or(0, |at| at + 1));
@@ -203,6 +271,23 @@ fn tidy_header<'l>(line: &'l [u8], output: &mut Vec<u8>) -> Option<&'l [u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_head_passes_without_a_copy_only_if_tidying_would_not_change_it() {
+        let tidy = b"HTTP/1.1 200 OK\r\nX-SessionID: a b\r\nContent-Length: 1\r\n\r\n\0";
+        assert!(names_if_tidy(tidy).is_some());
+        for index in 0..tidy.len() {
+            assert_eq!(names_if_tidy(&tidy[..index]).is_some(), index == tidy.len() - 1);
+            for byte in 0..=u8::MAX {
+                let mut input = *tidy;
+                input[index] = byte;
+                let Some(spellings) = names_if_tidy(&input) else { continue };
+                let mut head = Head::default();
+                assert_eq!(head.feed(&input), input);
+                assert!(head.stage == Stage::Ended && head.spellings.size_bytes() == spellings.size_bytes());
+            }
+        }
+    }
 
     #[test]
     fn a_head_is_tidied_however_it_is_split_and_its_body_is_not() {

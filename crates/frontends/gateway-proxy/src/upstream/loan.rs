@@ -100,6 +100,7 @@ impl LentStream {
         LentStream { stream: Some(stream), loan, stage: Stage::Reading }
     }
 
+    #[cold]
     fn give_back(&mut self, unseen: &[u8]) {
         if let Some(stream) = self.stream.take() {
             *lock(&self.loan.returned) = Some((stream, unseen.to_vec()));
@@ -125,6 +126,7 @@ impl Drop for LentStream {
 }
 
 impl AsyncRead for LentStream {
+    #[inline]
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let Some(stream) = &mut this.stream else { return Poll::Ready(Ok(())) };
@@ -178,6 +180,7 @@ impl AsyncWrite for LentStream {
 }
 
 /// The size of the head, if `bytes` begin with the whole head of an event stream that announces neither a length nor trailers.
+#[inline(never)]
 fn event_stream_head(bytes: &[u8]) -> Option<usize> {
     if !matches!(bytes.get(..12), Some(b"HTTP/1.1 200" | b"HTTP/1.0 200")) {
         return None;

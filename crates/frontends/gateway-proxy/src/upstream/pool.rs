@@ -20,7 +20,7 @@ use super::dialer::{Address, Trust};
 use super::prober::{ProbeSettings, Prober};
 use crate::message::Refusal;
 use crate::stats::RouteStats;
-use crate::util::{instant, now};
+use crate::util::{now, sleep_until};
 
 /// Which of a service's instances a pool holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -281,7 +281,7 @@ impl Upstream {
                 }
                 next_at
             };
-            let due = tokio::time::sleep_until(instant(next_at.unwrap_or_else(now)));
+            let due = sleep_until(next_at.unwrap_or_else(now));
             tokio::select! {
                 () = due, if next_at.is_some() => {}
                 () = self.probes_changed.notified() => {}

@@ -33,7 +33,7 @@ struct Idle {
     /// Names the backend in a pool.
     token: u64,
     client_ip: IpAddr,
-    connection: Connection,
+    connection: Box<Connection>,
 }
 
 /// Says where a private connection goes after its request. If it is dropped instead, the client has lost its login.
@@ -52,7 +52,7 @@ impl PrivateConnections {
     }
 
     /// This client's idle connection to a backend. It may have closed.
-    pub(crate) fn take(&self, lease: &Lease, client_ip: IpAddr, is_http2: bool) -> Option<Connection> {
+    pub(crate) fn take(&self, lease: &Lease, client_ip: IpAddr, is_http2: bool) -> Option<Box<Connection>> {
         let mut idle = lock(&self.idle);
         let position = idle.iter().rposition(|idle| {
             idle.backend.as_ptr() == Arc::as_ptr(&lease.backend)
@@ -90,7 +90,7 @@ impl PrivateConnections {
 
 impl Owner {
     /// Takes back a connection whose response has been read to its end.
-    pub(super) fn keep(mut self, backend: &Arc<Backend>, mut connection: Connection) {
+    pub(super) fn keep(mut self, backend: &Arc<Backend>, mut connection: Box<Connection>) {
         let Some(connections) = std::mem::take(&mut self.connections).upgrade() else { return };
         connection.watch();
         let mut idle = lock(&connections.idle);

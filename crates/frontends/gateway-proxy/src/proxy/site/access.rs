@@ -10,7 +10,7 @@ use serving::routes::Pending;
 
 use super::uri::Purpose;
 use super::{MALFORMED, MISCONFIGURED, Next, Step, Walk, redirect};
-use crate::message::{self, Refusal, RequestBody, Spellings, remove_every_spelling};
+use crate::message::{self, Refusal, RequestBody, remove_every_spelling};
 use crate::proxy::content::Content;
 use crate::proxy::context::{Outgoing, Trail};
 use crate::routing::ActiveRoute;
@@ -159,22 +159,11 @@ impl Walk<'_> {
             let (mut head, ()) = Request::new(()).into_parts();
             (head.uri, head.version, head.headers) =
                 (self.uri.clone(), self.request.head.version, self.headers().clone());
-            if let Some(spellings) = self.request.head.extensions.get::<Spellings>() {
-                head.extensions.insert(spellings.clone());
-            }
             let mut request = Outgoing {
-                head,
-                body: Some(RequestBody::default()),
-                is_grpc: false,
-                upgrade: None,
-                affinity: None,
-                is_private: false,
-                login_affinity: None,
-                client_ip: self.request.client_ip,
+                spellings: self.request.spellings.clone(),
                 target: self.request.target.clone(),
-                pool: 0,
                 is_personal: true,
-                has_moved_credentials: false,
+                ..Outgoing::new(head, RequestBody::default(), self.request.client_ip)
             };
             let (mut trail, mut route, uri) =
                 (Trail::default(), None, self.render_uri(path, Purpose::InternalRedirect));

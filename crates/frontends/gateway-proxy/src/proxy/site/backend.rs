@@ -35,11 +35,14 @@ impl Walk<'_> {
             self.original = Some(Box::new(request.head.headers.clone()));
         }
         if site.drop_underscores {
-            remove_where(&mut request.head.headers, |name| name.contains('_'));
+            remove_where(&mut request.head.headers, |name| name.bytes().any(|byte| byte == b'_'));
         }
-        match site.transparent {
-            true => message::prepare_transparently(&mut request.head, &request.target)?,
-            false => message::prepare_request(&mut request.head, &request.target, &self.client.peer)?,
+        let (head, target, peer) = (&mut request.head, &request.target, &self.client.peer);
+        if site.transparent {
+            message::prepare_transparently(head, target)?;
+        } else {
+            message::prepare_request(head, target, peer)?;
+            message::add_forwarding(&mut head.headers, head.version, target, peer);
         }
         self.ids.write_request(&mut request.head.headers);
         Ok(())
@@ -167,7 +170,10 @@ fn is_accel(name: &str) -> bool {
 }
 
 pub(super) fn remove_where(headers: &mut HeaderMap, is_doomed: impl Fn(&str) -> bool) {
-    let doomed: Vec<HeaderName> = headers.keys().filter(|name| is_doomed(name.as_str())).cloned().collect();
+    let mut doomed = Vec::new();
+    for name in headers.keys().filter(|name| is_doomed(name.as_str())) {
+        doomed.push(name.clone());
+    }
     for name in doomed {
         headers.remove(name);
     }

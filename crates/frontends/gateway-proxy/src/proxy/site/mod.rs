@@ -174,11 +174,10 @@ impl<'a> Walk<'a> {
             nginx::check(&self.request.head).inspect_err(|_| *self.route = Some(route.clone()))?;
             let head = &mut self.request.head;
             nginx::drop_invalid_headers(&mut head.headers);
-            let spellings = match head.version {
+            self.request.spellings = match head.version {
                 Version::HTTP_2 => Spellings::in_lower_case(&head.headers),
                 _ => raw_head.map(Head::spellings).unwrap_or_default(),
             };
-            head.extensions.insert(spellings);
         }
         Ok(())
     }
@@ -243,25 +242,24 @@ impl<'a> Walk<'a> {
         if let Some((status, location)) = &site.redirect {
             return redirect(*status, self.render_location(location));
         }
-        match &site.files {
+        if let Some(files) = &site.files {
             // nginx cannot tell which part of a rewritten path the alias replaces.
-            Some(files)
-                if files.is_alias
-                    && self.is_path_final
-                    && self.has_nginx_defaults()
-                    && (files.tries.is_some()
-                        || matches!(self.method, Method::GET | Method::HEAD | Method::POST)) =>
+            if files.is_alias
+                && self.is_path_final
+                && self.has_nginx_defaults()
+                && (files.tries.is_some() || matches!(self.method, Method::GET | Method::HEAD | Method::POST))
             {
                 self.trail.cause = Some("alias cannot follow a rewrite with break".to_owned());
-                Err(MISCONFIGURED)
+                return Err(MISCONFIGURED);
             }
-            Some(files) => match self.try_files(&route.settings, files)? {
-                Some(step) => Ok(step),
-                None if route.pools.is_empty() => self.serve_file(&route.settings, site, files),
-                None => Box::pin(self.call_backend(&route, site)).await,
-            },
-            None if route.pools.is_empty() => Err(Refusal::Status(StatusCode::NOT_FOUND)),
-            None => Box::pin(self.call_backend(&route, site)).await,
+            if let Some(step) = self.try_files(&route.settings, files)? {
+                return Ok(step);
+            }
+        }
+        match &site.files {
+            _ if !route.pools.is_empty() => self.call_backend(&route, site).await,
+            Some(files) => self.serve_file(&route.settings, site, files),
+            None => Err(Refusal::Status(StatusCode::NOT_FOUND)),
         }
     }
 

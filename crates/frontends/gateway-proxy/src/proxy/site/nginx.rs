@@ -6,7 +6,8 @@ use http::{HeaderMap, HeaderName, Method, StatusCode, Version, header};
 use sim_hooks::planted;
 
 use super::backend::remove_where;
-use crate::message::{BAD_HOST, Refusal, Target};
+use crate::message::{self, BAD_HOST, Refusal, Target};
+use crate::util::Alphabet;
 
 /// nginx refuses a request that repeats one of these.
 const UNIQUE: [HeaderName; 8] = [
@@ -29,7 +30,7 @@ pub(super) fn check(head: &Parts) -> Result<(), Refusal> {
         return Err(Refusal::BadRequest("the path is malformed, or holds %00"));
     }
     // Also if the request's URL names the host.
-    if !head.headers.get(header::HOST).map_or(head.version != Version::HTTP_11, Target::is_valid) {
+    if !message::host(&head.headers).map_or(head.version != Version::HTTP_11, Target::is_valid) {
         return Err(BAD_HOST);
     }
     if head.headers.len() > head.headers.keys_len()
@@ -46,9 +47,8 @@ pub(super) fn check(head: &Parts) -> Result<(), Refusal> {
 /// Some backends read `X.User` as `X-User`.
 pub(super) fn drop_invalid_headers(headers: &mut HeaderMap) {
     planted!(OddHeaderNamesPass => return);
-    let is_invalid =
-        |name: &str| !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'));
-    remove_where(headers, is_invalid);
+    static VALID: Alphabet = Alphabet::alphanumeric_and(b"-_");
+    remove_where(headers, |name| !name.bytes().all(|byte| VALID.has(byte)));
 }
 
 /// The lines of a header in each of its spellings, as `underscores_in_headers on` reads them.
