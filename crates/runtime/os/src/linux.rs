@@ -85,6 +85,11 @@ pub fn limit_unsent(socket: BorrowedFd<'_>, bytes: u32) {
     SockRef::from(&socket).set_tcp_notsent_lowat(bytes).ok();
 }
 
+/// Hint: hold back the last, partial segment of this TCP socket's output for up to 200 ms. A shutdown then leaves in the same segment.
+pub fn cork(socket: BorrowedFd<'_>) {
+    SockRef::from(&socket).set_tcp_cork(true).ok();
+}
+
 /// Hint: delay ACKs on this connection. The kernel forgets this after every pause.
 pub fn delay_acks(stream: &TcpStream) {
     SockRef::from(stream).set_tcp_quickack(false).ok();

@@ -63,6 +63,9 @@ pub fn set_unacknowledged_timeout(_stream: &TcpStream, _timeout: Duration) -> io
 pub fn delay_acks(_stream: &TcpStream) {}
 
 /// Does nothing.
+pub fn cork(_socket: BorrowedFd<'_>) {}
+
+/// Does nothing.
 pub fn limit_unsent(_socket: BorrowedFd<'_>, _bytes: u32) {}
 
 /// Not known.

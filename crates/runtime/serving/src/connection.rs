@@ -1,6 +1,7 @@
 //! Accepts connections, performs the TLS handshake, and hands each stream to a front-end.
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,18 +11,24 @@ use tls::rustls::ServerConfig as ServerTls;
 use tls::rustls::pki_types::CertificateDer;
 use tokio::io::AsyncBufReadExt;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 use crate::counted_io::{Counting, Traffic};
 use crate::hooked_io::HookedIo;
-use crate::lifecycle::{Abandonment, AcceptQueue, ClientSocket, Shutdown};
+use crate::lifecycle::{Abandonment, AcceptQueue, ClientSocket, Closing, Shutdown};
 use crate::listener::{Accepted, Listener, Stream};
 use crate::login::PortPolicy;
 use crate::routes::Pending;
 
 /// Before accepting again when the system refuses, most often because the process has no file descriptors left.
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(100);
+
+/// After a stop, the accept queue counts as empty once nothing has come for this long. The runtime looks at the socket meanwhile.
+const QUEUE_QUIET: Duration = Duration::from_millis(1);
+
+/// A listener whose clients keep coming is closed this long after a stop.
+const QUEUE_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// A client that refuses a certificate after the handshake closes at once. One that is still there after this long has accepted it.
 const NAME_CHECK_WAIT: Duration = Duration::from_millis(500);
@@ -43,6 +50,8 @@ pub struct Peer {
     pub policy: PortPolicy,
     /// Whether it has left during a pause of this member.
     pub abandonment: Abandonment,
+    /// How its socket is to close.
+    pub closing: Closing,
 }
 
 impl Peer {
@@ -56,6 +65,7 @@ impl Peer {
             is_certified: false,
             policy: PortPolicy::default(),
             abandonment: Abandonment::default(),
+            closing: Closing::default(),
         }
     }
 }
@@ -72,7 +82,7 @@ pub trait Handler: Clone + Send + 'static {
 
     /// Serves one connection, on a task of its own, until the client leaves or the server stops.
     ///
-    /// At a stop it must read no more, deliver the replies that it owes, and only then return. Before each write it must look at
+    /// At a stop it must run what has arrived, deliver the replies that it owes, and only then return. Before each write it must look at
     /// [`Peer::abandonment`]. See [`lifecycle`](crate::lifecycle).
     fn serve(self, stream: Box<dyn Stream>, peer: Peer) -> Pending<'static, ()>;
 }
@@ -138,7 +148,7 @@ struct Connection {
 }
 
 impl Acceptor {
-    /// Accepts connections until shutdown, then waits for them to end. Dropping the future closes them.
+    /// Accepts connections until shutdown has come and none is queued, then waits for them to end. Dropping the future closes them.
     pub fn run(self, listener: Listener, handler: impl Handler) -> Pending<'static, ()> {
         self.run_boxed(listener, Box::new(handler))
     }
@@ -152,8 +162,20 @@ impl Acceptor {
         let (mut connections, port) = (JoinSet::new(), Port::new(socket.name()));
         let port_name: Arc<str> = socket.name().into();
         let mut queue = AcceptQueue::open(self.shutdown.lifecycle().clone()).await;
+        let mut has_waited_enough = pin!(async {
+            self.shutdown.requested().await;
+            sleep(QUEUE_WAIT_MAX).await;
+        });
         loop {
+            // Closing the listener resets the queued connections, whose clients may have sent a request already.
+            let is_empty = async {
+                self.shutdown.requested().await;
+                sleep(QUEUE_QUIET).await;
+            };
             tokio::select! {
+                biased;
+                () = &mut has_waited_enough => break,
+                Some(_) = connections.join_next() => {}
                 accepted = queue.accept(&socket) => match accepted {
                     Ok((stream, address)) => match port.admit(address.ip()) {
                         Ok(permit) => {
@@ -168,11 +190,10 @@ impl Acceptor {
                     },
                     Err(error) => {
                         tracing::warn!(%error, "cannot accept a client connection");
-                        tokio::time::sleep(ACCEPT_AGAIN_AFTER).await;
+                        sleep(ACCEPT_AGAIN_AFTER).await;
                     }
                 },
-                Some(_) = connections.join_next() => {}
-                () = self.shutdown.requested() => break,
+                () = is_empty => break,
             }
         }
         drop(socket);
@@ -191,16 +212,17 @@ impl Acceptor {
         }
         let abandonment = Abandonment::shared();
         let is_local = stream.is_from_this_machine(address.ip());
-        let mut socket = match stream.into_stream() {
+        let mut socket = match stream.into_transport() {
             Ok(stream) => {
                 ClientSocket::new(stream, self.shutdown.lifecycle().clone(), is_stale, abandonment.clone())
             }
             Err(error) => return tracing::debug!(%address, %error, "a client connection was closed at once"),
         };
         let closer = socket.closer();
+        let closing = socket.closing();
         let stream = HookedIo::new(socket, Counting::new(self.traffic, permit));
         let Some(tls) = tls else {
-            let peer = Peer { is_local, policy, abandonment, ..Peer::plaintext(address) };
+            let peer = Peer { is_local, policy, abandonment, closing, ..Peer::plaintext(address) };
             handler.start(Box::new(stream), peer, None).await;
             return closer.await;
         };
@@ -233,6 +255,7 @@ impl Acceptor {
                     is_certified,
                     policy,
                     abandonment,
+                    closing,
                 };
                 handler.start(Box::new(stream), peer, certificate).await;
                 closer.await;

@@ -9,6 +9,7 @@ use tls::rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
+use crate::lifecycle::Transport;
 use crate::login::PortPolicy;
 
 /// Clients of a Unix socket have no address; they are on this machine.
@@ -133,13 +134,13 @@ impl Accepted {
         }
     }
 
-    pub(crate) fn into_stream(self) -> io::Result<Box<dyn Stream>> {
+    pub(crate) fn into_transport(self) -> io::Result<Transport> {
         Ok(match self {
             Accepted::Tcp(stream) => {
                 stream.set_nodelay(true)?;
-                Box::new(stream)
+                Transport::Tcp(stream)
             }
-            Accepted::Unix(stream) => Box::new(stream),
+            Accepted::Unix(stream) => Transport::Other(Box::new(stream)),
         })
     }
 }

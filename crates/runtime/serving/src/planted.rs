@@ -3,6 +3,10 @@
 sim_hooks::bugs! {
     /// A member that is told to stop closes its connections without the replies that it owes
     StopDropsReplies,
+    /// A member that is told to stop closes its ports while Sentinel still names it, and its connections between any two replies
+    StopSkipsRedirect,
+    /// A member that is told to stop discards the writes without a reply that arrive while their connection closes
+    StopSwallowsQuietWrites,
     /// A member that wakes from a pause runs the commands of clients that have left
     PauseGoesUnnoticed,
     /// A member that wakes from a pause runs the commands of clients that connected and left meanwhile

@@ -4,6 +4,7 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use http::{HeaderValue, Request, Response, StatusCode, Version, header};
@@ -12,6 +13,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use sim_hooks::planted;
+use tokio::time::timeout;
 
 use super::authority_io::AuthorityRepair;
 use super::backlog::{Backlog, RequestBody};
@@ -22,7 +24,7 @@ use super::merging_io::{FRAME_CHARGE_BYTES, FrameMerging};
 use crate::coalescing_io::CoalescingIo;
 use crate::connection::Peer;
 use crate::hooked_io::HookedIo;
-use crate::lifecycle::{Shutdown, WRITE_DROPPED, count_abandoned_writes};
+use crate::lifecycle::{LAST_REQUEST_WAIT, Shutdown, WRITE_DROPPED, count_abandoned_writes};
 use crate::listener::Stream;
 use crate::routes::Pending;
 
@@ -78,7 +80,7 @@ pub fn responder(
 }
 
 /// Passes each request to `respond`, with the [`Peer`] as an extension, until the connection ends. After `shutdown`, the requests in
-/// flight are still answered.
+/// flight are still answered, and so is one that is on its way.
 pub fn serve(
     stream: Box<dyn Stream>,
     peer: Peer,
@@ -108,10 +110,13 @@ pub(crate) async fn serve_until(
     let stream = HookedIo::new(stream, FrameMerging::new(backlog.clone()));
     let io = TokioIo::new(CoalescingIo::new(HookedIo::new(stream, exchange.hooks())));
     let builder = builder(&settings);
+    let is_http2 = AtomicBool::new(false);
     let service = service_fn(|mut request: Request<Incoming>| {
         request.extensions_mut().insert(peer.clone());
         let is_http1 = request.version() < Version::HTTP_2;
+        is_http2.store(!is_http1, Ordering::Relaxed);
         let exchange = is_http1.then(|| exchange.begin());
+        let is_last = is_http1 && shutdown.is_requested();
         let is_marked = abandonment.is_marked();
         let is_write = (is_http1 || is_marked) && !is_read(&request);
         let response: Pending<'static, _> = if is_marked && is_write {
@@ -131,7 +136,9 @@ pub(crate) async fn serve_until(
                 && Box::pin(is_runtime_behind()).await;
             let mut response = if is_given_up { dropped(is_write) } else { response.await };
             // After a body that is too large, the rest may not be read, so the client must not send its next request behind it.
-            if exchange.is_some_and(|it| it.end() || response.status() == StatusCode::PAYLOAD_TOO_LARGE) {
+            if exchange
+                .is_some_and(|it| it.end() || is_last || response.status() == StatusCode::PAYLOAD_TOO_LARGE)
+            {
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
             Ok::<_, Infallible>(response)
@@ -139,11 +146,15 @@ pub(crate) async fn serve_until(
     });
     let connection = builder.serve_connection_with_upgrades(io, service);
     tokio::pin!(connection);
-    let ended = tokio::select! {
+    let mut ended = tokio::select! {
         result = connection.as_mut() => Some(result),
         () = shutdown.requested() => None,
         () = go_away => None,
     };
+    if ended.is_none() && shutdown.is_requested() && !is_http2.load(Ordering::Relaxed) {
+        // HTTP/1 has no GOAWAY. Only a response can announce the close, and a client whose request crosses the close gets an error.
+        ended = timeout(LAST_REQUEST_WAIT, connection.as_mut()).await.ok();
+    }
     let result = match ended {
         Some(result) => result,
         None => {

@@ -31,11 +31,11 @@ use bytes::BytesMut;
 use tokio::task::unconstrained;
 
 use self::departure::WatchedSocket;
-pub use self::departure::{ClientLeft, Delay, Watch};
+pub use self::departure::{ClientLeft, Delay, Peeked, Watch};
 use self::pipelined_input::read_arrived;
 use self::spare_buffers::SpareBuffers;
 use super::round_time::poll_round;
-use super::{Lifecycle, RoundTime};
+use super::{Closing, Lifecycle, RoundTime};
 use crate::routes::Pending;
 use crate::{FairShare, Peer, Stream};
 
@@ -70,6 +70,11 @@ pub struct ConnectionDriver<'a> {
     /// How much of the port's output the socket has taken.
     sent: usize,
     needs_flush: bool,
+    /// The size of the last output that the socket has taken whole.
+    last_output_bytes: usize,
+    closing: Closing,
+    /// The one read that follows a stop has been made.
+    has_read_last: bool,
     /// Counts the input, and what the port says that it holds besides.
     held: Buffer,
     spare: SpareBuffers,
@@ -111,6 +116,9 @@ impl<'a> ConnectionDriver<'a> {
             has_ended: false,
             sent: 0,
             needs_flush: false,
+            last_output_bytes: 0,
+            closing: peer.closing.clone(),
+            has_read_last: false,
             held: Buffer::default(),
             spare: SpareBuffers::default(),
             stop: None,
@@ -140,10 +148,9 @@ impl<'a> ConnectionDriver<'a> {
 
     #[inline]
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Received>> {
-        // Before the read, which a client that never pauses would always win. What was read ahead has been accepted, and still runs.
-        if self.is_stopping() && self.socket.read_ahead.is_empty() {
-            sim_hooks::reached!("a request is answered during a stop");
-            return Poll::Ready(Ok(Received::End));
+        // Before the read, which a client that never pauses would always win.
+        if self.is_stopping() {
+            return Poll::Ready(self.read_last(cx));
         }
         if self.hold(0) {
             self.shrink_input();
@@ -159,6 +166,23 @@ impl<'a> ConnectionDriver<'a> {
             self.hold(0);
         }
         self.poll_stop(cx).map(|()| Ok(Received::End))
+    }
+
+    /// What has arrived by the time of a stop, and what was read ahead, has been accepted. It still runs.
+    #[cold]
+    fn read_last(&mut self, cx: &mut Context<'_>) -> io::Result<Received> {
+        let is_first = !std::mem::replace(&mut self.has_read_last, true);
+        let may_read = is_first || !self.socket.read_ahead.is_empty();
+        if may_read && matches!(self.poll_input(cx)?, Poll::Ready(1..)) {
+            sim_hooks::reached!("a request is answered during a stop");
+            return Ok(Received::Input);
+        }
+        Ok(Received::End)
+    }
+
+    /// What follows the input, as far as that has arrived. It does not wait, and may change which task the stream wakes.
+    pub fn peek(&mut self) -> Peeked {
+        self.socket.peek()
     }
 
     /// Adds what has arrived to the input, and returns how much that is. 0 is the end of the stream.

@@ -2,18 +2,22 @@
 //!
 //! | the member | a port | by |
 //! |---|---|---|
-//! | is stopping | stops reading, withdraws its waits, delivers what was decided, and then closes | [`Shutdown`], within [`DRAIN_TIMEOUT`] |
+//! | is starting | refuses at once what it cannot serve yet | [`Lifecycle::is_starting`] |
+//! | is about to stop | names its successor, and closes connections where no client notices, while it still listens | [`Redirect`] |
+//! | is stopping | takes what is in its accept queue, runs what has arrived, ends its waits, and then closes | [`Shutdown`], within [`DRAIN_TIMEOUT`] |
 //! | was paused | runs no write whose client asked for a reply and has left meanwhile | [`Abandonment`], and [`ConnectionDriver`] |
 //! | is cut off | ends the waits that promise fresh state | [`Lifecycle::interrupted`] |
 //! | was replaced | ends all waits and subscriptions | [`Lifecycle::interrupted`] |
 //!
 //! Invariants:
 //!   NoLostReply      a stop closes a socket only after its port has dropped it, and not while the client still sends
+//!   NoSwallowedWrite a write that asks for no reply runs if it arrives before its socket closes
 //!   NoAbandonedInput input that waited through a pause is marked or dropped, unless its client is still connected
 //!
 //! Not here: how a member finds out that it is cut off or replaced (`member`), and how each protocol words an [`Interruption`].
 
 mod abandonment;
+mod closing;
 mod driver;
 mod pause;
 mod round_time;
@@ -24,22 +28,34 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use sim_hooks::{planted, reached};
 use tokio::sync::watch;
 
 pub use self::abandonment::{Abandonment, WRITE_DROPPED, count_abandoned_writes, write_metrics};
-pub use self::driver::{ClientLeft, ConnectionDriver, Delay, Received, Watch};
+pub use self::closing::Closing;
+pub use self::driver::{ClientLeft, ConnectionDriver, Delay, Peeked, Received, Watch};
 use self::pause::PauseDetector;
 pub use self::round_time::{RoundTime, RoundTimer};
 pub use self::socket::close;
-pub(crate) use self::socket::{AcceptQueue, ClientSocket};
+pub(crate) use self::socket::{AcceptQueue, ClientSocket, Transport};
 pub use self::tasks::{Shutdown, Tasks};
 use crate::Stream;
 
 /// How long the ports of a stopping member may take to deliver their last replies.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a stopping port waits for a request that is on its way, such as the first of a new connection.
+pub const LAST_REQUEST_WAIT: Duration = Duration::from_millis(250);
+
+/// How long a port that redirects its clients waits for a reply to close a connection with. Busy clients send a request in this time.
+/// The others are unlikely to send one just as their connection closes.
+pub const REDIRECT_WAIT: Duration = Duration::from_secs(1);
+
+/// Covers the naming of a successor, a pause of writes, and [`REDIRECT_WAIT`].
+const REDIRECT_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// What a member tells one of its ports. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -54,6 +70,22 @@ pub struct Lifecycle {
 struct MemberState {
     pauses: Arc<PauseDetector>,
     standing: watch::Sender<Standing>,
+    is_starting: AtomicBool,
+    /// Each receiver is a [`Redirect`].
+    is_redirecting: watch::Sender<bool>,
+}
+
+/// Keeps all ports of a stopping member open until it is dropped, so that one of them can send its clients elsewhere.
+#[derive(Debug)]
+pub struct Redirect(watch::Receiver<bool>);
+
+impl Redirect {
+    /// Returns once the member has handed over its leaderships. Cancel safe.
+    pub async fn due(&mut self) {
+        if self.0.wait_for(|is_due| *is_due).await.is_err() {
+            std::future::pending().await
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -130,12 +162,12 @@ impl Lifecycle {
     /// It replaces `abandonment` by the mark of the new stream.
     pub fn guard_marking(&self, stream: Box<dyn Stream>, abandonment: &mut Abandonment) -> Box<dyn Stream> {
         *abandonment = Abandonment::shared();
-        Box::new(ClientSocket::new(stream, self.clone(), false, abandonment.clone()))
+        Box::new(ClientSocket::new(Transport::Other(stream), self.clone(), false, abandonment.clone()))
     }
 
     /// The same for a proxy, which takes a client that has closed its side to be gone, as nginx does. Abandoned input is dropped.
     pub fn guard(&self, stream: Box<dyn Stream>) -> Box<dyn Stream> {
-        Box::new(ClientSocket::new(stream, self.clone(), false, Abandonment::default()))
+        Box::new(ClientSocket::new(Transport::Other(stream), self.clone(), false, Abandonment::default()))
     }
 
     /// Has the member notice its own pauses, from now until its tasks have ended. Must be called inside a tokio runtime.
@@ -151,6 +183,30 @@ impl Lifecycle {
                 () = lifecycle.stopped() => {}
             }
         });
+    }
+
+    /// Whether the member has not been ready yet. Other members can then serve what this one cannot, so no client should wait here.
+    pub fn is_starting(&self) -> bool {
+        self.member.is_starting.load(Ordering::Relaxed)
+    }
+
+    /// Tells all ports whether the member [is starting](Self::is_starting).
+    pub fn set_starting(&self, is_starting: bool) {
+        self.member.is_starting.store(is_starting, Ordering::Relaxed);
+    }
+
+    /// Makes [`redirect_clients`](Self::redirect_clients) wait for the caller.
+    pub fn redirect(&self) -> Redirect {
+        Redirect(self.member.is_redirecting.subscribe())
+    }
+
+    /// The step of a graceful stop before any port closes. Returns when each [`Redirect`] has been dropped, or after a few seconds.
+    pub async fn redirect_clients(&self) {
+        planted!(StopSkipsRedirect => return);
+        self.member.is_redirecting.send_replace(true);
+        if tokio::time::timeout(REDIRECT_TIMEOUT, self.member.is_redirecting.closed()).await.is_err() {
+            tracing::warn!("some clients have not left within {REDIRECT_TIMEOUT:?}");
+        }
     }
 
     /// Tells all ports which keyspaces are cut off now.
@@ -177,6 +233,20 @@ impl Lifecycle {
     /// The same without the clock, for input that a guarded stream has just returned.
     pub(crate) fn has_noticed_pause(&self) -> bool {
         self.member.pauses.is_recent()
+    }
+
+    /// Runs `first`, the wait for a connection's first bytes. After a stop it gets [`LAST_REQUEST_WAIT`]: its client has seen the
+    /// connection succeed, and may not try again.
+    pub async fn first_request<T>(&self, first: impl Future<Output = T>) -> Option<T> {
+        let given_up = async {
+            self.stopping().await;
+            tokio::time::sleep(LAST_REQUEST_WAIT).await;
+        };
+        tokio::select! {
+            biased;
+            first = first => Some(first),
+            () = given_up => None,
+        }
     }
 
     async fn stopping(&self) {

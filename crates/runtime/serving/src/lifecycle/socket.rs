@@ -12,6 +12,7 @@
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
@@ -20,12 +21,14 @@ use budget::memory::Buffer;
 use bytes::{Buf, BytesMut};
 use sim_hooks::{planted, reached};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::task::coop::has_budget_remaining;
 use tokio::time::{Sleep, sleep, timeout};
 
+use super::closing::CloseMode;
 use super::pause::{GAP_MAX, PauseDetector};
-use super::{Abandonment, Lifecycle, RoundTime};
+use super::{Abandonment, Closing, Lifecycle, RoundTime};
 use crate::listener::{Accepted, Socket, Stream};
 use crate::routes::Pending;
 
@@ -33,23 +36,30 @@ use crate::routes::Pending;
 pub(super) const HOLD: Duration = Duration::from_millis(100);
 
 /// More than the buffers of both ends of a connection hold, so a client that sends more is still there.
-const HELD_BYTES_MAX: usize = 16 << 20;
+pub(super) const HELD_BYTES_MAX: usize = 16 << 20;
 const READ_BYTES: usize = 16 << 10;
 
 /// A closing connection's input is discarded until there has been none for `LINGER_QUIET`, and at most for `LINGER_MAX`.
-const LINGER_QUIET: Duration = Duration::from_millis(250);
-const LINGER_MAX: Duration = Duration::from_secs(2);
+pub(super) const LINGER_QUIET: Duration = Duration::from_millis(250);
+pub(super) const LINGER_MAX: Duration = Duration::from_secs(2);
 
 /// A client's connection, below TLS.
 pub(crate) struct ClientSocket {
     /// `None` only while it is dropped.
-    stream: Option<Box<dyn Stream>>,
+    stream: Option<Transport>,
+    closing: Closing,
     lifecycle: Lifecycle,
     reader: Reader,
     input: Input,
     abandonment: Abandonment,
     /// Takes the stream if it is dropped during a stop.
     closer: Option<oneshot::Sender<Box<dyn Stream>>>,
+}
+
+/// What carries a connection. Only TCP has a choice of how to close.
+pub(crate) enum Transport {
+    Tcp(TcpStream),
+    Other(Box<dyn Stream>),
 }
 
 enum Input {
@@ -91,7 +101,7 @@ pub(crate) struct AcceptQueue {
 impl ClientSocket {
     /// `is_stale` says that its first input may have waited already.
     pub(crate) fn new(
-        stream: Box<dyn Stream>,
+        stream: Transport,
         lifecycle: Lifecycle,
         is_stale: bool,
         abandonment: Abandonment,
@@ -108,7 +118,14 @@ impl ClientSocket {
         } else {
             Input::Passing
         };
-        ClientSocket { stream: Some(stream), reader, input, abandonment, closer: None, lifecycle }
+        let closing = Closing::default();
+        ClientSocket { stream: Some(stream), closing, reader, input, abandonment, closer: None, lifecycle }
+    }
+
+    /// Returns what the port chooses the way of closing with.
+    pub(crate) fn closing(&mut self) -> Closing {
+        self.closing = Closing::shared();
+        self.closing.clone()
     }
 
     /// Returns what to run after the port's handler. It closes the socket in order if the port has dropped it during a stop (NoLostReply).
@@ -123,7 +140,20 @@ impl ClientSocket {
     }
 
     fn stream(&mut self) -> Pin<&mut dyn Stream> {
-        Pin::new(&mut **self.stream.as_mut().expect("it is taken only by drop"))
+        match self.stream.as_mut().expect("it is taken only by drop") {
+            Transport::Tcp(stream) => Pin::new(stream),
+            Transport::Other(stream) => Pin::new(&mut **stream),
+        }
+    }
+
+    #[inline]
+    fn writer(&mut self) -> Pin<&mut dyn Stream> {
+        if self.closing.is(CloseMode::WithReply)
+            && let Some(Transport::Tcp(stream)) = &self.stream
+        {
+            os::cork(stream.as_fd());
+        }
+        self.stream()
     }
 
     #[inline]
@@ -298,7 +328,7 @@ impl AsyncRead for ClientSocket {
 
 impl AsyncWrite for ClientSocket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        self.stream().poll_write(cx, buf)
+        self.writer().poll_write(cx, buf)
     }
 
     fn poll_write_vectored(
@@ -306,11 +336,14 @@ impl AsyncWrite for ClientSocket {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.stream().poll_write_vectored(cx, bufs)
+        self.writer().poll_write_vectored(cx, bufs)
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.stream.as_ref().is_some_and(|stream| stream.is_write_vectored())
+        self.stream.as_ref().is_some_and(|stream| match stream {
+            Transport::Tcp(stream) => stream.is_write_vectored(),
+            Transport::Other(stream) => stream.is_write_vectored(),
+        })
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -324,9 +357,18 @@ impl AsyncWrite for ClientSocket {
 
 impl Drop for ClientSocket {
     fn drop(&mut self) {
-        if self.lifecycle.is_stopping()
+        if self.closing.is(CloseMode::Reset) {
+            if let Some(Transport::Tcp(stream)) = &self.stream {
+                stream.set_zero_linger().ok(); // or it is broken already
+            }
+        } else if self.lifecycle.is_stopping()
+            && !self.closing.is(CloseMode::AtOnce)
             && let Some((closer, stream)) = self.closer.take().zip(self.stream.take())
         {
+            let stream: Box<dyn Stream> = match stream {
+                Transport::Tcp(stream) => Box::new(stream),
+                Transport::Other(stream) => stream,
+            };
             closer.send(stream).ok(); // or the handler has passed the connection on, and ended
         }
     }

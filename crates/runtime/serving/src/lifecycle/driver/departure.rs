@@ -63,6 +63,17 @@ pub enum ClientLeft {
     WhileWaiting,
 }
 
+/// What follows a connection's input.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Peeked {
+    /// Nothing so far.
+    Nothing,
+    /// More input.
+    Input,
+    /// The end of the stream.
+    End,
+}
+
 /// Watches the socket while one request waits.
 #[must_use]
 pub struct Watch<'d> {
@@ -90,7 +101,7 @@ pub(super) struct WatchedSocket {
     pauses: u64,
     abandonment: Abandonment,
     /// The end of the stream was found after a pause or a long wait for the thread, behind requests that have not run.
-    has_given_up: bool,
+    pub(super) has_given_up: bool,
     /// The same, but it came right after the last byte. Only the client of a large write is then taken to have left.
     has_closed_at_once: bool,
 }
@@ -178,6 +189,17 @@ impl WatchedSocket {
     pub(super) fn has_just_been_paused(&mut self, now: RoundTime) -> bool {
         let pauses = self.lifecycle.member.pauses.count_at(now.since_boot());
         std::mem::replace(&mut self.pauses, pauses) != pauses && self.lifecycle.has_noticed_pause()
+    }
+
+    pub(super) fn peek(&mut self) -> Peeked {
+        if !self.read_ahead.is_empty() {
+            return Peeked::Input;
+        }
+        match unconstrained(self.read_ahead()).now_or_never() {
+            None => Peeked::Nothing,
+            Some(0) => Peeked::End,
+            Some(_) => Peeked::Input,
+        }
     }
 
     /// Finds out whether the client has left during a pause.
@@ -272,7 +294,7 @@ impl WatchedSocket {
     }
 
     /// Returns how much it has read. 0 is the end of the stream, and a stream that has failed has ended too.
-    async fn read_ahead(&mut self) -> usize {
+    pub(super) async fn read_ahead(&mut self) -> usize {
         self.stream.read_buf(&mut self.read_ahead).await.unwrap_or(0)
     }
 
