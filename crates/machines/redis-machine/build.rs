@@ -7,6 +7,8 @@
 //!
 //! Both are visible to scripts, so logs of version 1 must replay without them. An interpreter turns them on by setting the collector's step
 //! multiplier to 0. That field is otherwise unused here, `mlua` sets it without `unsafe`, and a new field would move the memory limit.
+//!
+//! The other patches call `c/sandbox.h`, so that scripts can use Lua's own tables and library functions without a wrapper.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -29,8 +31,10 @@ static int metered_compare (lua_State *L, const TString *a, const TString *b) {
 
 int luaV_lessthan (";
 
-/// A file, a text in it, and what replaces that.
-const PATCHES: &[(&str, &str, &str)] = &[
+/// A file, a text in it, and what replaces each occurrence of that. There, `$0` stands for the old text.
+type Patch = (&'static str, &'static str, &'static str);
+
+const PATCHES: &[Patch] = &[
     ("lstring.c", "(l>>5)+1", "l < 32 || G(L)->gcstepmul == 0 ? 1 : (l>>5)+1"),
     ("lvm.c", "return l_strcmp(", "return metered_compare(L, "),
     ("lvm.c", "int luaV_lessthan (", METERING),
@@ -52,6 +56,81 @@ const PATCHES: &[(&str, &str, &str)] = &[
     ),
     ("lstrlib.c", "sprintf(buff, form, (double)", "portable_print_number(buff, form, "),
     ("lstrlib.c", "sprintf(buff, form, s)", "sprintf(buff, portable_pad_with_spaces(form), s)"),
+];
+
+/// The signature of the pattern matcher, and a function that limits its recursion.
+const MATCH: &str = "static const char *match (MatchState *ms, const char *s, const char *p) {";
+const BOUNDED_MATCH: &str = r#"
+static const char *match_here (MatchState *ms, const char *s, const char *p);
+
+static const char *match (MatchState *ms, const char *s, const char *p) {
+  if (++ms->depth > MATCH_DEPTH_MAX) luaL_error(ms->L, "pattern too complex");
+  s = match_here(ms, s, p);
+  ms->depth--;
+  return s;
+}
+
+static const char *match_here (MatchState *ms, const char *s, const char *p) {"#;
+
+const BOUNDED_REPLACEMENT: &str = r#"
+      if (L->nCcalls + 2 * GSUB_C_CALLS > LUAI_MAXCCALLS) luaL_error(L, "gsub is nested too deeply");
+      L->nCcalls += GSUB_C_CALLS;
+      add_value(&ms, &b, src, e);
+      L->nCcalls -= GSUB_C_CALLS;"#;
+
+#[rustfmt::skip]
+const SANDBOX_PATCHES: &[Patch] = &[
+    ("lstate.h", "LUAI_FUNC lua_State *luaE_newthread", "#include \"sandbox.h\"\n$0"),
+    ("lbaselib.c", "#include \"lualib.h\"", "$0\n#include \"lstate.h\""),
+    ("lstrlib.c", "#include \"lualib.h\"", "$0\n#include \"lstate.h\""),
+    ("ltablib.c", "#include \"lualib.h\"", "$0\n#include \"lstate.h\""),
+    ("lstring.c", "for (l1=l; l1>=step;", "l1 = l > BYTEWISE_HASH_MAX && phase_of(L) >= RUNNING ? sandbox_hash_end(str, l, &h) : l; for (; l1>=step;"),
+
+    // Where objects are created, and every place where a script can change one.
+    ("lobject.h", "lu_byte tt; lu_byte marked", "$0; lu_byte origin"),
+    ("lgc.c", "o->gch.tt = tt;", "$0 o->gch.origin = phase_of(L);"),
+    ("lfunc.c", "uv->tt = LUA_TUPVAL;", "$0 uv->origin = phase_of(L);"),
+    ("ltable.c", "const TValue *p = luaH_get", "sandbox_check_write(L, t->origin); $0"),
+    ("lvm.c", "UpVal *uv = cl->upvals[GETARG_B(i)];", "$0 sandbox_check_write(L, uv->origin);"),
+    ("lbaselib.c", "if (luaL_getmetafield(L, 1, \"__metatable\"))", "sandbox_check_write(L, hvalue(L->base)->origin); $0"),
+    ("lstrlib.c", "lua_replace(L, lua_upvalueindex(3));", "sandbox_check_write(L, curr_func(L)->c.origin); $0"),
+
+    // Every place where a script chooses a table's key.
+    ("lvm.c", "case OP_SETTABLE: {", "$0 if (sandbox_is_address_key(RKB(i))) { Protect(sandbox_report_address_key(L)); ra = RA(i); }"),
+    ("lbaselib.c", "lua_rawset(L, 1);", "if (sandbox_is_address_key(L->base + 1)) sandbox_report_address_key(L); $0"),
+
+    // The prices of the string functions.
+    ("lstrlib.c", "luaL_pushresult(&b);", "$0 sandbox_charge_result(L);"),
+    ("lstrlib.c", "else lua_pushliteral(L, \"\");", "$0 sandbox_charge_result(L);"),
+    ("lstrlib.c", "init: /* using goto's to optimize tail recursion */", "$0 sandbox_charge(ms->L, 1);"),
+    ("lstrlib.c", "const char *ep = classend(ms, p);", "$0 sandbox_charge(ms->L, (size_t)(ep - p) / BUILT_BYTES_PER_STEP);"),
+    ("lstrlib.c", "previous = (s == ms->src_init)", "sandbox_charge_class(ms->L, p, ep); $0"),
+    ("lstrlib.c", "singlematch(uchar(*(s+i)), p, ep))", "(sandbox_charge_class(ms->L, p, ep), $0)"),
+    ("lstrlib.c", "const char *res = match(ms, s, ep+1);", "sandbox_charge_class(ms->L, p, ep); $0"),
+    ("lstrlib.c", "while (++s < ms->src_end) {", "$0 sandbox_charge(ms->L, 1);"),
+    ("lstrlib.c", "len = ms->capture[l].len;", "$0 if (len <= (size_t)(ms->src_end - s)) sandbox_charge(ms->L, len / SCANNED_BYTES_PER_STEP);"),
+    ("lstrlib.c", "lmemfind (", "$0lua_State *L, "),
+    ("lstrlib.c", "lmemfind(", "$0L, "),
+    ("lstrlib.c", "init++;   /* 1st char is already checked */", "$0 sandbox_charge(L, 1 + (init - s1 + l2) / SCANNED_BYTES_PER_STEP);"),
+    ("lstrlib.c", "return NULL;  /* not found */", "sandbox_charge(L, l1 / SCANNED_BYTES_PER_STEP); $0"),
+    ("lstrlib.c", "if (init < 0) init = 0;", "sandbox_charge(L, l2 / SCANNED_BYTES_PER_STEP); $0"),
+    ("lstrlib.c", "const char *news = lua_tolstring(ms->L, 3, &l);", "$0 sandbox_charge(ms->L, l);"),
+    ("lstrlib.c", "lua_pushlstring(ms->L, ms->capture[i].init, l);", "{ $0 sandbox_charge_result(ms->L); }"),
+
+    // The depth of the C stack.
+    ("lstrlib.c", "int level;  /* total", "int depth; $0"),
+    ("lstrlib.c", "ms.level = 0;", "$0 ms.depth = 0;"),
+    ("lstrlib.c", MATCH, BOUNDED_MATCH),
+    ("lstrlib.c", "add_value(&ms, &b, src, e);", BOUNDED_REPLACEMENT),
+
+    // The prices of the table functions. Moving an element is a quarter of a step.
+    ("ltablib.c", "luaL_pushresult(&b);", "$0 sandbox_charge_result(L);"),
+    ("ltablib.c", "for (i=1; i <= n; i++) {", "$0 sandbox_charge(L, 1);"),
+    ("ltablib.c", "while (lua_next(L, 1)) {", "$0 sandbox_charge(L, 1);"),
+    ("ltablib.c", "for (; i < last; i++) {", "$0 sandbox_charge(L, 1);"),
+    ("ltablib.c", "for (i = e; i > pos; i--) {", "$0 sandbox_charge(L, i % 4 == 0);"),
+    ("ltablib.c", "for ( ;pos<e; pos++) {", "$0 sandbox_charge(L, pos % 4 == 0);"),
+    ("ltablib.c", "static int sort_comp (lua_State *L, int a, int b) {", "$0 sandbox_charge(L, 1);"),
 ];
 
 /// What compilers would otherwise decide by themselves.
@@ -76,9 +155,11 @@ fn main() -> Result {
     fs::create_dir_all(&patched)?;
     for file in [files_in(&source, "c")?, files_in(&source, "h")?].concat() {
         let mut text = fs::read_to_string(&file)?;
-        for (name, old, new) in PATCHES.iter().filter(|(name, ..)| file.ends_with(name)) {
+        for (name, old, new) in
+            PATCHES.iter().chain(SANDBOX_PATCHES).filter(|(name, ..)| file.ends_with(name))
+        {
             assert!(text.contains(old), "{name} no longer contains {old:?}");
-            text = text.replace(old, new);
+            text = text.replace(old, &new.replace("$0", old));
         }
         fs::write(patched.join(file.strip_prefix(&source)?), text)?;
     }

@@ -116,6 +116,8 @@ pub enum Feature {
     SentinelListeners,
     /// A keyspace's options name ports, which every member opens.
     CatalogPorts,
+    /// Scripts call Lua's own string and table functions, pass values on the stack, and are charged less for that.
+    DirectLuaCalls,
 }
 
 /// Begins the command that raises a group's version. No machine's command begins with its first byte.
@@ -207,6 +209,7 @@ impl Feature {
             | Feature::PackedMarkers
             | Feature::SentinelListeners
             | Feature::CatalogPorts
+            | Feature::DirectLuaCalls
             | Feature::CompactingImports
             | Feature::RememberedFallbacks
             | Feature::ZooKeeperForks

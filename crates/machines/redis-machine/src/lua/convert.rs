@@ -2,12 +2,16 @@
 
 use mlua::{IntoLua, Lua, Result, Table, Value};
 
-use super::meter::{DEPTH_MAX, charge, check_reply, failure};
+use super::meter::{DEPTH_MAX, charge, check_reply, converting, failure, reserve, reserved_string, with_run};
+use crate::error::Error;
 use crate::number::{Notation, parse_f64, parse_i64};
 use crate::output::Output;
 
 /// The price of converting one element.
 pub(super) const ELEMENT_FUEL: usize = 10;
+
+/// What an encoder starts with, so that a typical document never moves.
+pub(super) const OUTPUT_CAPACITY: usize = 512;
 
 /// Lua 5.1 has only floats, but `mlua` reports whole ones as integers.
 pub(super) fn number_of(value: &Value) -> Option<f64> {
@@ -18,31 +22,13 @@ pub(super) fn number_of(value: &Value) -> Option<f64> {
     }
 }
 
-/// Values for `sandbox.lua` to spread into several results.
-pub(super) struct Results {
-    table: Table,
-    len: usize,
-}
-
-impl Results {
-    pub(super) fn new(lua: &Lua) -> Result<Results> {
-        Ok(Results { table: lua.create_table()?, len: 0 })
+/// A key that is a positive integer.
+pub(super) fn index_of(key: &Value) -> Option<usize> {
+    match key {
+        Value::Integer(index @ 1..) => Some(*index as usize),
+        Value::Number(index) if *index >= 1.0 && index.fract() == 0.0 => Some(*index as usize),
+        _ => None,
     }
-
-    pub(super) fn push(&mut self, value: impl IntoLua) -> Result<()> {
-        self.len += 1;
-        self.table.raw_seti(self.len, value)
-    }
-
-    pub(super) fn finish(self) -> Result<Table> {
-        self.table.raw_set("n", self.len)?;
-        Ok(self.table)
-    }
-}
-
-/// The arguments that `sandbox.lua` has gathered into a table.
-pub(super) fn gathered(arguments: &Table) -> Result<impl Iterator<Item = Result<Value>>> {
-    Ok((1..=arguments.raw_get::<usize>("n")?).map(|index| arguments.raw_get(index)))
 }
 
 /// How a table's keys are distributed.
@@ -54,29 +40,62 @@ pub(super) struct KeyCensus {
 }
 
 impl KeyCensus {
-    pub(super) fn of(lua: &Lua, table: &Table) -> Result<KeyCensus> {
+    pub(super) fn of(table: &Table) -> Result<KeyCensus> {
         let mut census = KeyCensus { highest_index: Some(0), ..KeyCensus::default() };
         table.for_each(|key: Value, _: bool| {
-            let index = number_of(&key).filter(|index| *index >= 1.0 && index.fract() == 0.0);
             census.len += 1;
             census.highest_index =
-                census.highest_index.zip(index).map(|(highest, index)| highest.max(index as usize));
+                census.highest_index.zip(index_of(&key)).map(|(highest, index)| highest.max(index));
             Ok(())
         })?;
-        charge(lua, (census.len + 1) * ELEMENT_FUEL)?;
+        charge((census.len + 1) * ELEMENT_FUEL)?;
         Ok(census)
     }
 }
 
+fn notation() -> Notation {
+    with_run(|run| Notation::of(run.version))
+}
+
+/// `KEYS` or `ARGV`.
+pub(super) fn list(lua: &Lua, items: &[&[u8]]) -> Result<Table> {
+    converting(lua, items.iter().map(|item| 1 + item.len()).sum(), || {
+        let table = reserved_array(lua, items.len())?;
+        (1..).zip(items).try_for_each(|(index, item)| table.raw_seti(index, reserved_string(lua, item)?))?;
+        Ok(table)
+    })
+}
+
+fn reserved_array(lua: &Lua, len: usize) -> Result<Table> {
+    const SLOT_SIZE: usize = 16;
+    reserve(lua, len * SLOT_SIZE)?;
+    lua.create_table_with_capacity(len, 0)
+}
+
+/// The error reply for a value that a script raised.
+pub(super) fn raised(value: &Value) -> Result<Error> {
+    Ok(match value {
+        Value::Table(table) => match table.raw_get("err")? {
+            Value::String(text) => Error(text.to_string_lossy().into()),
+            _ => Error::new("unknown error"),
+        },
+        other => Error::new(
+            to_argument(other)
+                .map_or("unknown error".into(), |text| String::from_utf8_lossy(&text).into_owned()),
+        ),
+    })
+}
+
 /// A command's argument; `None` unless the value is a string or a number.
-pub(super) fn to_argument(value: &Value, notation: Notation) -> Option<Vec<u8>> {
+pub(super) fn to_argument(value: &Value) -> Option<Vec<u8>> {
     match value {
         Value::String(text) => Some(text.as_bytes().to_vec()),
-        other => number_of(other).map(|number| notation.format(number).into_bytes()),
+        other => number_of(other).map(|number| notation().format(number).into_bytes()),
     }
 }
 
 pub(super) fn wrapped(lua: &Lua, field: &str, value: impl IntoLua) -> Result<Value> {
+    reserve(lua, 0)?;
     let table = lua.create_table()?;
     table.raw_set(field, value)?;
     Ok(Value::Table(table))
@@ -96,10 +115,10 @@ pub(super) fn from_reply(lua: &Lua, input: &mut &[u8]) -> Result<Value> {
         (b'_', _) => Ok(Value::Nil),
         (_, None) => Ok(Value::Boolean(false)),
         (b'$', Some(len)) => {
-            lua.create_string(&input.split_off(..len + 2).ok_or_else(malformed)?[..len]).map(Value::String)
+            reserved_string(lua, &input.split_off(..len + 2).ok_or_else(malformed)?[..len]).map(Value::String)
         }
         (b'*', Some(len)) => {
-            let table = lua.create_table_with_capacity(len, 0)?;
+            let table = reserved_array(lua, len)?;
             (1..=len).try_for_each(|index| table.raw_seti(index, from_reply(lua, input)?))?;
             Ok(Value::Table(table))
         }
@@ -119,16 +138,23 @@ pub(super) fn from_reply(lua: &Lua, input: &mut &[u8]) -> Result<Value> {
 }
 
 /// Writes what a script returned as a reply.
-pub(super) struct ReplyWriter<'a> {
-    pub(super) lua: &'a Lua,
-    pub(super) out: &'a mut Output,
+pub(super) fn write_reply(lua: &Lua, value: &Value, is_resp3: bool, has_booleans: bool) -> Result<Output> {
+    let mut out = Output::new(is_resp3);
+    out.notation = notation();
+    ReplyWriter { lua, out: &mut out, has_booleans }.write(value, 0)?;
+    Ok(out)
+}
+
+struct ReplyWriter<'a> {
+    lua: &'a Lua,
+    out: &'a mut Output,
     /// Whether the script asked for RESP3, so that its booleans stay booleans.
-    pub(super) has_booleans: bool,
+    has_booleans: bool,
 }
 
 impl ReplyWriter<'_> {
-    pub(super) fn write(&mut self, value: &Value, depth: usize) -> Result<()> {
-        charge(self.lua, ELEMENT_FUEL)?;
+    fn write(&mut self, value: &Value, depth: usize) -> Result<()> {
+        charge(ELEMENT_FUEL)?;
         check_reply(self.lua, self.out.bytes.len())?;
         match value {
             Value::String(text) => self.out.bulk(&text.as_bytes()),
@@ -164,7 +190,7 @@ impl ReplyWriter<'_> {
                 ("big_number", Value::String(digits)) => self.out.bulk(&digits.as_bytes()),
                 ("verbatim_string", Value::Table(parts)) => {
                     let text = parts.raw_get::<mlua::LuaString>("string")?;
-                    charge(self.lua, text.as_bytes().len())?;
+                    charge(text.as_bytes().len())?;
                     self.out.verbatim(&text.to_string_lossy())
                 }
                 ("map" | "set", Value::Table(items)) => {
@@ -178,13 +204,13 @@ impl ReplyWriter<'_> {
     }
 
     fn write_line(&mut self, kind: u8, text: &[u8]) -> Result<()> {
-        charge(self.lua, text.len())?;
+        charge(text.len())?;
         self.out.line(kind, text);
         Ok(())
     }
 
     fn write_collection(&mut self, items: &Table, is_map: bool, depth: usize) -> Result<()> {
-        let census = KeyCensus::of(self.lua, items)?;
+        let census = KeyCensus::of(items)?;
         if is_map {
             self.out.map(census.len)
         } else {

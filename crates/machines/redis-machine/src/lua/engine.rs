@@ -14,15 +14,16 @@ use std::mem::{Discriminant, discriminant};
 
 use state_machine::Version;
 
+use super::host::{Host, HostReply};
 use super::meter::{Abort, FirstAttempt, MEMORY_MAX, Mode};
 use super::natives::sha1_hex;
-use super::vm::{Entry, Failure, Host, HostReply, Invocation, Source, Vm};
+use super::vm::{Entry, Failure, Invocation, Source, Vm};
 use crate::error::{Error, Result};
 use crate::output::Output;
 use crate::state::Function;
 
-/// What a run may allocate in the used interpreter, and how much garbage may pile up there. Together with the compiled scripts it is far
-/// less than what a new interpreter allocates before its first collection.
+/// What a run may allocate in the used interpreter, and what registered libraries may take there. Together with the compiled scripts
+/// and the garbage, that is less than a new interpreter may allocate, and than it does before its first collection.
 const WARM_ALLOWANCE: usize = 8 << 20;
 
 /// More Lua values than Rust holds at one time, with the deepest tables inside the deepest `gsub`.
@@ -166,7 +167,7 @@ impl Engine {
         // Outside the log a script need not do the same twice, so it gets one attempt.
         if !matches!(self.mode, Mode::Detached(_)) {
             let mut warm = Warm::take(&self.mode, self.version);
-            limit_memory(&warm.vm, warm.vm.lua.used_memory() + WARM_ALLOWANCE);
+            warm.vm.limit_memory(warm.vm.lua.used_memory() + WARM_ALLOWANCE);
             let result = work(&mut warm.vm, true);
             warm.put_back();
             if !matches!(result, Err(Failure::Aborted(Abort::Memory))) {
@@ -174,7 +175,7 @@ impl Engine {
             }
         }
         let mut vm = new_vm(&self.mode, self.version);
-        limit_memory(&vm, memory_max);
+        vm.limit_memory(memory_max);
         work(&mut vm, false)
     }
 }
@@ -190,12 +191,11 @@ impl Warm {
 
     /// Keeps it for the thread's next script, unless it is spoilt or has grown too large.
     fn put_back(mut self) {
-        let vm = &self.vm;
+        let vm = &mut self.vm;
+        let kept_bytes = self.live_bytes + vm.library_bytes().min(WARM_ALLOWANCE);
         // Garbage is much cheaper to sweep while it still fits the processor's cache.
-        if vm.lua.used_memory() > self.live_bytes + (2 * self.live_bytes).min(WARM_ALLOWANCE / 8) {
-            limit_memory(vm, 0);
-            vm.lua.gc_collect().ok();
-            vm.lua.gc_stop();
+        if vm.lua.used_memory() > kept_bytes + (2 * self.live_bytes).min(WARM_ALLOWANCE / 8) {
+            vm.is_reusable &= vm.collect().is_ok();
             self.live_bytes = vm.lua.used_memory();
         }
         if vm.is_reusable && vm.compiled_bytes < COMPILED_BYTES_MAX && self.live_bytes < 2 * WARM_ALLOWANCE {
@@ -213,17 +213,9 @@ fn new_vm(mode: &Mode, version: Version) -> Vm {
 }
 
 fn new_warm_vm(mode: &Mode, version: Version) -> Box<Vm> {
-    let mut vm = Box::new(new_vm(mode, version));
+    let vm = Box::new(new_vm(mode, version));
     vm.lua.set_app_data(FirstAttempt);
-    if matches!(mode, Mode::Inline) {
-        vm.prepare().expect("the sandbox has its entry points and no memory limit yet");
-    }
     vm
-}
-
-/// 0 is no limit.
-fn limit_memory(vm: &Vm, bytes: usize) {
-    vm.lua.set_memory_limit(bytes).expect("the interpreter uses mlua's allocator");
 }
 
 fn to_error(failure: Failure, source: Source<'_>, mode: &Mode) -> Error {

@@ -1,13 +1,31 @@
 //! `cjson`. Strings are bytes and need not be UTF-8, as in the original, so `serde_json` cannot do this.
 
+use std::io::Write;
+
 use mlua::{Lua, LuaString, Result, Table, Value};
 
-use super::convert::{ELEMENT_FUEL, KeyCensus, number_of};
-use super::meter::{DEPTH_MAX, JsonSettings, charge, check_buffer, converting, failure, with_run};
+use super::convert::{ELEMENT_FUEL, KeyCensus, OUTPUT_CAPACITY, index_of, number_of};
+use super::meter::{
+    DEPTH_MAX, JsonSettings, charge, check_buffer, converting, failure, has_direct_calls, reserve,
+    reserved_string, result_string, with_run,
+};
 use crate::number::format_general;
 
 /// An array may have holes if it is no longer than this, or at least half full.
 const SPARSE_LEN_MAX: usize = 10;
+
+/// Escapes can make a string six times as long, so the buffer is checked after this many of its bytes.
+const ESCAPED_BYTES_MAX: usize = 64 << 10;
+
+const NEEDS_ESCAPE: [bool; 256] = {
+    let mut needs_escape = [false; 256];
+    let mut byte = 0;
+    while byte < 0x80 {
+        needs_escape[byte] = matches!(byte as u8, ..0x20 | 0x7f | b'"' | b'\\' | b'/');
+        byte += 1;
+    }
+    needs_escape
+};
 
 pub(super) fn library(lua: &Lua) -> Result<Table> {
     type Setter = fn(&mut JsonSettings, Option<usize>, bool);
@@ -29,14 +47,15 @@ pub(super) fn library(lua: &Lua) -> Result<Table> {
     ];
     let cjson = lua.create_table()?;
     for (name, set) in setters {
-        let configure = move |lua: &Lua, value: Value| {
-            with_run(lua, |run| {
+        let configure = move |_: &Lua, value: Value| {
+            with_run(|run| {
                 set(
                     &mut run.json,
                     number_of(&value).map(|number| number as usize),
                     value.as_boolean() == Some(true),
                 )
-            })
+            });
+            Ok(())
         };
         cjson.set(name, lua.create_function(configure)?)?;
     }
@@ -47,9 +66,10 @@ pub(super) fn library(lua: &Lua) -> Result<Table> {
 }
 
 fn encode(lua: &Lua, value: Value) -> Result<LuaString> {
-    let mut encoder = Encoder { lua, settings: with_run(lua, |run| run.json)?, out: Vec::new() };
+    let settings = with_run(|run| run.json);
+    let mut encoder = Encoder { lua, settings, out: Vec::with_capacity(OUTPUT_CAPACITY) };
     encoder.value(&value, 0)?;
-    lua.create_string(encoder.out)
+    result_string(lua, &encoder.out)
 }
 
 struct Encoder<'a> {
@@ -60,15 +80,17 @@ struct Encoder<'a> {
 
 impl Encoder<'_> {
     fn value(&mut self, value: &Value, depth: usize) -> Result<()> {
-        match (value, number_of(value)) {
-            (_, Some(number)) if number.is_finite() || self.settings.encodes_invalid_numbers => {
-                self.out.extend(format_general(number, self.settings.precision).bytes());
+        match value {
+            Value::Integer(number) if i32::try_from(*number).is_ok() => {
+                self.out.extend_from_slice(itoa::Buffer::new().format(*number).as_bytes())
             }
-            (_, Some(_)) => return Err(failure("Cannot serialise number: must not be NaN or Inf")),
-            (Value::String(text), _) => self.string(&text.as_bytes())?,
-            (Value::Boolean(flag), _) => self.out.extend(flag.to_string().bytes()),
-            (Value::Table(table), _) => self.table(table, depth + 1)?,
-            _ if value.is_nil() || value.is_null() => self.out.extend(b"null"),
+            Value::Integer(number) => self.number(*number as f64)?,
+            Value::Number(number) => self.number(*number)?,
+            Value::String(text) => self.string(&text.as_bytes())?,
+            Value::Boolean(true) => self.out.extend_from_slice(b"true"),
+            Value::Boolean(false) => self.out.extend_from_slice(b"false"),
+            Value::Table(table) => self.table(table, depth + 1)?,
+            _ if value.is_nil() || value.is_null() => self.out.extend_from_slice(b"null"),
             _ => {
                 return Err(failure(format_args!(
                     "Cannot serialise {}: type not supported",
@@ -79,27 +101,63 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn string(&mut self, text: &[u8]) -> Result<()> {
-        charge(self.lua, text.len() / 2)?;
-        self.out.push(b'"');
-        for byte in text {
-            match byte {
-                b'"' | b'\\' | b'/' => self.out.extend([b'\\', *byte]),
-                8..=10 | 12 | 13 => self.out.extend([b'\\', b"btn?fr"[usize::from(byte - 8)]]),
-                ..0x20 | 0x7f => self.out.extend(format!("\\u{byte:04x}").bytes()),
-                _ => self.out.push(*byte),
+    fn number(&mut self, number: f64) -> Result<()> {
+        if !number.is_finite() && !self.settings.encodes_invalid_numbers {
+            return Err(failure("Cannot serialise number: must not be NaN or Inf"));
+        }
+        // In this range `%g` has no exponent, so it gives the shortest text if that is within the precision. That is much faster to find.
+        if (1e-4..1e14).contains(&number.abs()) {
+            let start = self.out.len();
+            write!(self.out, "{number}").expect("writing to a vector succeeds");
+            if self.out.len() - start <= self.settings.precision {
+                return Ok(());
             }
+            self.out.truncate(start);
+        }
+        self.out.extend_from_slice(format_general(number, self.settings.precision).as_bytes());
+        Ok(())
+    }
+
+    fn string(&mut self, text: &[u8]) -> Result<()> {
+        charge(text.len() / 2)?;
+        self.out.push(b'"');
+        for part in text.chunks(ESCAPED_BYTES_MAX) {
+            self.escape(part);
             check_buffer(self.lua, self.out.len())?;
         }
         self.out.push(b'"');
         Ok(())
     }
 
+    fn escape(&mut self, mut text: &[u8]) {
+        while let Some(at) = text.iter().position(|byte| NEEDS_ESCAPE[usize::from(*byte)]) {
+            self.out.extend_from_slice(&text[..at]);
+            match text[at] {
+                byte @ (b'"' | b'\\' | b'/') => self.out.extend([b'\\', byte]),
+                byte @ (8..=10 | 12 | 13) => self.out.extend([b'\\', b"btn?fr"[usize::from(byte - 8)]]),
+                byte => {
+                    self.out.extend_from_slice(b"\\u00");
+                    self.out
+                        .extend([byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]));
+                }
+            }
+            text = &text[at + 1..];
+        }
+        self.out.extend_from_slice(text);
+    }
+
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
         if depth > self.settings.encode_depth_max {
             return Err(failure(format_args!("Cannot serialise, excessive nesting ({depth})")));
         }
-        let census = KeyCensus::of(self.lua, table)?;
+        if has_direct_calls() {
+            // A table that is encoded many times can fill the buffer without any string.
+            check_buffer(self.lua, self.out.len())?;
+            if table.raw_len() == 0 && self.uncounted_object(table, depth)? {
+                return Ok(());
+            }
+        }
+        let census = KeyCensus::of(table)?;
         match census.highest_index {
             Some(len @ 1..) if len <= SPARSE_LEN_MAX.max(2 * census.len) => self.array(table, len, depth),
             Some(1..) if !self.settings.converts_sparse_arrays => {
@@ -107,6 +165,27 @@ impl Encoder<'_> {
             }
             _ => self.object(table, depth),
         }
+    }
+
+    /// Writes an object in one pass. Returns false and writes nothing if the first key is an index, since the table may be an array then.
+    fn uncounted_object(&mut self, table: &Table, depth: usize) -> Result<bool> {
+        charge(ELEMENT_FUEL)?;
+        let start = self.out.len();
+        let mut is_object = None;
+        self.out.push(b'{');
+        table.for_each(|key: Value, value: Value| {
+            if *is_object.get_or_insert_with(|| index_of(&key).is_none()) {
+                charge(ELEMENT_FUEL)?;
+                self.field(&key, &value, depth)?;
+            }
+            Ok(())
+        })?;
+        if is_object == Some(false) {
+            self.out.truncate(start);
+            return Ok(false);
+        }
+        self.close_object();
+        Ok(true)
     }
 
     fn array(&mut self, table: &Table, len: usize, depth: usize) -> Result<()> {
@@ -120,22 +199,26 @@ impl Encoder<'_> {
 
     fn object(&mut self, table: &Table, depth: usize) -> Result<()> {
         self.out.push(b'{');
-        table.for_each(|key: Value, value: Value| {
-            match (&key, number_of(&key)) {
-                (Value::String(text), _) => self.string(&text.as_bytes())?,
-                (_, Some(number)) => {
-                    self.string(format_general(number, self.settings.precision).as_bytes())?
-                }
-                _ => return Err(failure(BAD_KEY)),
-            }
-            self.out.push(b':');
-            self.value(&value, depth)?;
-            self.out.push(b',');
-            Ok(())
-        })?;
+        table.for_each(|key: Value, value: Value| self.field(&key, &value, depth))?;
+        self.close_object();
+        Ok(())
+    }
+
+    fn field(&mut self, key: &Value, value: &Value, depth: usize) -> Result<()> {
+        match (key, number_of(key)) {
+            (Value::String(text), _) => self.string(&text.as_bytes())?,
+            (_, Some(number)) => self.string(format_general(number, self.settings.precision).as_bytes())?,
+            _ => return Err(failure(BAD_KEY)),
+        }
+        self.out.push(b':');
+        self.value(value, depth)?;
+        self.out.push(b',');
+        Ok(())
+    }
+
+    fn close_object(&mut self) {
         self.out.pop_if(|last| *last == b',');
         self.out.push(b'}');
-        Ok(())
     }
 }
 
@@ -143,10 +226,9 @@ const BAD_KEY: &str = "Cannot serialise table: table key must be a number or str
 
 fn decode(lua: &Lua, text: LuaString) -> Result<Value> {
     let text = text.as_bytes();
-    charge(lua, text.len() / 2)?;
+    charge(text.len() / 2)?;
     let mut decoder = Decoder { lua, len: text.len(), rest: &text };
-    let value =
-        converting(lua, text.len(), || decoder.value(with_run(lua, |run| run.json.decode_depth_max)?))?;
+    let value = converting(lua, text.len(), || decoder.value(with_run(|run| run.json.decode_depth_max)))?;
     if decoder.rest.trim_ascii_start().is_empty() { Ok(value) } else { Err(decoder.expected("the end")) }
 }
 
@@ -157,6 +239,7 @@ struct Decoder<'a> {
 }
 
 impl Decoder<'_> {
+    #[cold]
     fn expected(&self, what: &str) -> mlua::Error {
         failure(format_args!(
             "Expected {what} but found invalid token at character {}",
@@ -165,25 +248,25 @@ impl Decoder<'_> {
     }
 
     /// Skips white space, and `token` if it is next.
+    #[inline]
     fn accept(&mut self, token: &[u8]) -> bool {
         self.rest = self.rest.trim_ascii_start();
         self.rest.strip_prefix(token).map(|rest| self.rest = rest).is_some()
     }
 
+    #[inline]
     fn expect(&mut self, token: &[u8], what: &str) -> Result<()> {
         if self.accept(token) { Ok(()) } else { Err(self.expected(what)) }
     }
 
     fn value(&mut self, depth_left: usize) -> Result<Value> {
-        charge(self.lua, ELEMENT_FUEL)?;
-        for (word, value) in
-            [(&b"true"[..], Value::Boolean(true)), (b"false", Value::Boolean(false)), (b"null", Value::NULL)]
-        {
-            if self.accept(word) {
-                return Ok(value);
-            }
-        }
-        match self.rest.first() {
+        charge(ELEMENT_FUEL)?;
+        reserve(self.lua, 0)?;
+        self.rest = self.rest.trim_ascii_start();
+        match self.rest.first().copied() {
+            Some(b't') if self.accept(b"true") => Ok(Value::Boolean(true)),
+            Some(b'f') if self.accept(b"false") => Ok(Value::Boolean(false)),
+            Some(b'n') if self.accept(b"null") => Ok(Value::NULL),
             Some(b'"') => self.string().map(Value::String),
             Some(b'[' | b'{') if depth_left == 0 => Err(failure("Found too many nested data structures")),
             Some(b'[' | b'{') => self.collection(depth_left - 1).map(Value::Table),
@@ -224,17 +307,23 @@ impl Decoder<'_> {
 
     fn string(&mut self) -> Result<LuaString> {
         self.expect(b"\"", "object key string")?;
+        // It stays empty unless there are escapes.
         let mut text = Vec::new();
         loop {
+            let len = memchr::memchr2(b'"', b'\\', self.rest).unwrap_or(self.rest.len());
+            let (plain, rest) = self.rest.split_at(len);
+            self.rest = rest;
             match self.rest.split_off_first() {
-                Some(b'"') => return self.lua.create_string(text),
-                Some(b'\\') => text.extend(
-                    self.escape()
-                        .ok_or_else(|| self.expected("an escape code"))?
-                        .encode_utf8(&mut [0; 4])
-                        .bytes(),
-                ),
-                Some(byte) => text.push(*byte),
+                Some(b'"') if text.is_empty() => return reserved_string(self.lua, plain),
+                Some(b'"') => {
+                    text.extend_from_slice(plain);
+                    return reserved_string(self.lua, &text);
+                }
+                Some(_) => {
+                    let escaped = self.escape().ok_or_else(|| self.expected("an escape code"))?;
+                    text.extend_from_slice(plain);
+                    text.extend_from_slice(escaped.encode_utf8(&mut [0; 4]).as_bytes());
+                }
                 None => return Err(self.expected("the end of a string")),
             }
         }

@@ -49,13 +49,16 @@ pub(super) fn library(lua: &Lua, version: Version) -> Result<Table> {
     math.set("random", lua.create_function(random)?)?;
     math.set(
         "randomseed",
-        lua.create_function(|lua, seed: f64| with_run(lua, |run| run.rng = Rng::new(seed as i64 as u64)))?,
+        lua.create_function(|_, seed: f64| {
+            with_run(|run| run.rng = Rng::new(seed as i64 as u64));
+            Ok(())
+        })?,
     )?;
     Ok(math)
 }
 
-fn random(lua: &Lua, bounds: (Option<f64>, Option<f64>)) -> Result<f64> {
-    let fraction = with_run(lua, |run| run.rng.next_u64() >> 11)? as f64 / (1_u64 << 53) as f64;
+fn random(_: &Lua, bounds: (Option<f64>, Option<f64>)) -> Result<f64> {
+    let fraction = with_run(|run| run.rng.next_u64() >> 11) as f64 / (1_u64 << 53) as f64;
     let (low, high) = match bounds {
         (None, _) => return Ok(fraction),
         (Some(high), None) => (1.0, high.trunc()),

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use mlua::Lua;
-use state_machine::Version;
+use mlua::debug::DebugEvent;
+use mlua::{HookTriggers, Lua, LuaString, VmState};
+use scoped_tls_hkt::scoped_thread_local;
+use state_machine::{Feature, Version};
 use types::Rng;
 
 /// The budget of a script in the log, in Lua instructions. Work in libraries and commands is charged in the same unit.
@@ -36,7 +38,15 @@ const COLLECTION_STEP_BYTES: usize = 32 << 20;
 const RECORDING_BYTES_MAX: usize = 8 << 20;
 const RECORD_SIZE: usize = 64;
 
+/// The legacy sandbox lifts the memory limit only for conversions up to this size.
 const SMALL_CONVERSION_BYTES: usize = 64 << 10;
+
+/// While the memory limit is lifted, it is checked after about this many bytes, with a guess for what a value takes besides its text.
+const UNCHECKED_BYTES_MAX: usize = 256 << 10;
+const VALUE_SIZE: usize = 64;
+
+// Library functions ask for it at every element, and `mlua`'s application data would cost a hash lookup each time.
+scoped_thread_local!(static mut RUN: Run);
 
 /// Where scripts run, which decides their limits.
 #[derive(Clone, Debug, Default)]
@@ -59,6 +69,11 @@ impl Mode {
         }
     }
 
+    /// Whether scripts run in the current sandbox, and not in the legacy one.
+    pub(super) fn has_direct_calls(&self, version: Version) -> bool {
+        version.has(Feature::DirectLuaCalls) && !matches!(self, Mode::Legacy)
+    }
+
     pub(super) fn memory_max(&self) -> usize {
         if matches!(self, Mode::Inline) { INLINE_MEMORY_MAX } else { MEMORY_MAX }
     }
@@ -79,6 +94,11 @@ pub(super) struct FirstAttempt;
 pub(super) struct Run {
     mode: Mode,
     pub(super) version: Version,
+    /// False in the legacy sandbox.
+    has_direct_calls: bool,
+    memory_limit: usize,
+    /// What conversions have allocated since [`reserve`] last checked the limit.
+    unchecked_bytes: usize,
     fuel: u64,
     pub(super) fuel_spent: u64,
     next_collection: usize,
@@ -107,7 +127,7 @@ pub(super) struct JsonSettings {
 pub(super) const DEPTH_MAX: usize = 128;
 
 impl Run {
-    pub(super) fn new(mode: Mode, version: Version, fuel: u64, seed: u64) -> Run {
+    pub(super) fn new(mode: Mode, version: Version, memory_limit: usize, fuel: u64, seed: u64) -> Run {
         let json = JsonSettings {
             encode_depth_max: DEPTH_MAX,
             decode_depth_max: DEPTH_MAX,
@@ -116,8 +136,11 @@ impl Run {
             converts_sparse_arrays: false,
         };
         Run {
+            has_direct_calls: mode.has_direct_calls(version),
             mode,
             version,
+            memory_limit,
+            unchecked_bytes: 0,
             suspended_bytes: 0,
             fuel,
             fuel_spent: 0,
@@ -129,88 +152,127 @@ impl Run {
             json,
         }
     }
+
+    /// Makes this the current run while `work` is done. Lua code runs at no other time, once the sandbox is built.
+    pub(super) fn enter<T>(&mut self, work: impl FnOnce() -> T) -> T {
+        RUN.set(self, work)
+    }
 }
 
-pub(super) fn with_run<T>(lua: &Lua, work: impl FnOnce(&mut Run) -> T) -> mlua::Result<T> {
-    lua.app_data_mut::<Run>().map(|mut run| work(&mut run)).ok_or_else(|| failure("no script is running"))
+#[inline]
+pub(super) fn with_run<T>(work: impl FnOnce(&mut Run) -> T) -> T {
+    RUN.with(work)
 }
 
 pub(super) fn failure(message: impl std::fmt::Display) -> mlua::Error {
     mlua::Error::runtime(message)
 }
 
-pub(super) fn abort<T>(lua: &Lua, reason: Abort) -> mlua::Result<T> {
-    with_run(lua, |run| run.abort = run.abort.or(Some(reason)))?;
+#[cold]
+pub(super) fn abort<T>(reason: Abort) -> mlua::Result<T> {
+    with_run(|run| run.abort = run.abort.or(Some(reason)));
     Err(failure("the script was ended"))
 }
 
-pub(super) fn fuel_left(lua: &Lua) -> mlua::Result<u64> {
-    with_run(lua, |run| run.fuel)
+pub(super) fn fuel_left() -> u64 {
+    with_run(|run| run.fuel)
 }
 
 /// Takes `fuel` from the budget. Fails if it is used up, or the script has been ended.
-pub(super) fn charge(lua: &Lua, fuel: usize) -> mlua::Result<()> {
-    let may_go_on = with_run(lua, |run| {
+#[inline]
+pub(super) fn charge(fuel: usize) -> mlua::Result<()> {
+    let may_go_on = with_run(|run| {
         run.fuel_spent = run.fuel_spent.saturating_add(fuel as u64);
         if let Mode::Detached(is_stopped) = &run.mode {
             return (fuel as u64) < run.fuel && run.abort.is_none() && !is_stopped.load(Ordering::Relaxed);
         }
         run.fuel = run.fuel.saturating_sub(fuel as u64);
         run.fuel > 0 && run.abort.is_none()
-    })?;
-    if may_go_on { Ok(()) } else { abort(lua, Abort::Instructions) }
+    });
+    if may_go_on { Ok(()) } else { abort(Abort::Instructions) }
 }
 
 /// Fails if there is no room for a buffer outside of Lua.
+#[inline]
 pub(super) fn check_buffer(lua: &Lua, len: usize) -> mlua::Result<()> {
-    let fits = with_run(lua, |run| match run.mode {
+    let fits = with_run(|run| match run.mode {
         Mode::Legacy => len <= MEMORY_MAX,
         Mode::Inline => len <= INLINE_BUFFER_MAX,
         Mode::Detached(_) => len + run.suspended_bytes + lua.used_memory() <= MEMORY_MAX,
-    })?;
-    if fits { Ok(()) } else { abort(lua, Abort::Memory) }
+    });
+    if fits { Ok(()) } else { abort(Abort::Memory) }
 }
 
-/// Converts `len` bytes to or from Lua values. A small conversion may overshoot the memory limit: under a limit, `mlua` wraps each of its
-/// steps in a protected call, which makes most of a short script's garbage.
+/// Converts `len` bytes to or from Lua values, with the memory limit lifted. `convert` calls [`reserve`] for each value that it creates.
 pub(super) fn converting<T>(
     lua: &Lua,
     len: usize,
     convert: impl FnOnce() -> mlua::Result<T>,
 ) -> mlua::Result<T> {
-    if len > SMALL_CONVERSION_BYTES || is_legacy(lua)? {
-        return convert();
+    if has_direct_calls() || (len <= SMALL_CONVERSION_BYTES && !is_legacy()) {
+        return overshooting(lua, convert);
     }
-    overshooting(lua, convert)
+    convert()
 }
 
-/// Checks the memory limit only after `convert`.
+/// Checks the memory limit only after `convert`. Under a limit, `mlua` wraps each of its steps in a protected call, which takes several
+/// times as long and leaves garbage.
 pub(super) fn overshooting<T>(lua: &Lua, convert: impl FnOnce() -> mlua::Result<T>) -> mlua::Result<T> {
     let limit = lua.set_memory_limit(0)?;
     let result = convert();
     lua.set_memory_limit(limit)?;
-    if limit > 0 && lua.used_memory() > limit { abort(lua, Abort::Memory) } else { result }
+    if limit > 0 && lua.used_memory() > limit { abort(Abort::Memory) } else { result }
 }
 
-pub(super) fn is_legacy(lua: &Lua) -> mlua::Result<bool> {
-    with_run(lua, |run| matches!(run.mode, Mode::Legacy))
+/// Comes before a conversion creates a value with `len` bytes of its own. It keeps the conversion near the lifted memory limit.
+#[inline]
+pub(super) fn reserve(lua: &Lua, len: usize) -> mlua::Result<()> {
+    let fits = with_run(|run| {
+        run.unchecked_bytes += VALUE_SIZE + len;
+        if run.unchecked_bytes < UNCHECKED_BYTES_MAX || !run.has_direct_calls {
+            return true;
+        }
+        run.unchecked_bytes = 0;
+        lua.used_memory() + len <= run.memory_limit
+    });
+    if fits { Ok(()) } else { abort(Abort::Memory) }
+}
+
+/// Creates a string in a conversion.
+#[inline]
+pub(super) fn reserved_string(lua: &Lua, text: &[u8]) -> mlua::Result<LuaString> {
+    reserve(lua, text.len())?;
+    lua.create_string(text)
+}
+
+/// Creates a string that a library function returns.
+pub(super) fn result_string(lua: &Lua, text: &[u8]) -> mlua::Result<LuaString> {
+    if has_direct_calls() {
+        overshooting(lua, || reserved_string(lua, text))
+    } else {
+        lua.create_string(text)
+    }
+}
+
+pub(super) fn is_legacy() -> bool {
+    with_run(|run| matches!(run.mode, Mode::Legacy))
+}
+
+pub(super) fn has_direct_calls() -> bool {
+    with_run(|run| run.has_direct_calls)
 }
 
 /// Counts a buffer of `len` bytes while `callback` runs.
-pub(super) fn holding<T>(
-    lua: &Lua,
-    len: usize,
-    callback: impl FnOnce() -> mlua::Result<T>,
-) -> mlua::Result<T> {
-    with_run(lua, |run| run.suspended_bytes += len)?;
+pub(super) fn holding<T>(len: usize, callback: impl FnOnce() -> mlua::Result<T>) -> mlua::Result<T> {
+    with_run(|run| run.suspended_bytes += len);
     let result = callback();
-    with_run(lua, |run| run.suspended_bytes -= len)?;
+    with_run(|run| run.suspended_bytes -= len);
     result
 }
 
 /// Fails if the reply that a script is building has no room to grow beyond `len`.
 pub(super) fn check_reply(lua: &Lua, len: usize) -> mlua::Result<()> {
-    if len <= INLINE_BUFFER_MAX || is_legacy(lua)? {
+    if len <= INLINE_BUFFER_MAX || is_legacy() {
         return Ok(());
     }
     check_buffer(lua, len)
@@ -218,24 +280,43 @@ pub(super) fn check_reply(lua: &Lua, len: usize) -> mlua::Result<()> {
 
 /// Accounts for a command's reply. A first attempt is recorded, so it ends when the recording gets long.
 pub(super) fn note_reply(lua: &Lua, len: usize) -> mlua::Result<()> {
-    let recorded_bytes = with_run(lua, |run| {
+    let recorded_bytes = with_run(|run| {
         run.recorded_bytes += RECORD_SIZE + len;
         run.recorded_bytes
-    })?;
+    });
     if recorded_bytes > RECORDING_BYTES_MAX && lua.app_data_ref::<FirstAttempt>().is_some() {
-        return abort(lua, Abort::Memory);
+        return abort(Abort::Memory);
     }
     Ok(())
 }
 
-pub(super) fn on_hook(lua: &Lua) -> mlua::Result<()> {
+/// Sets the hook, which also restarts its count of instructions.
+pub(super) fn start_counting(lua: &Lua) -> mlua::Result<()> {
+    lua.set_global_hook(HookTriggers::new().every_nth_instruction(HOOK_INTERVAL), |lua, debug| {
+        match debug.event() {
+            DebugEvent::Line => on_address_key()?,
+            _ => on_count(lua)?,
+        }
+        Ok(VmState::Continue)
+    })
+}
+
+/// A table, function or coroutine is about to become a table's key (`c/sandbox.h`).
+///
+/// Lua hashes it by its address. That decides where the table's other keys go and when it is resized, which would show in the order of
+/// `next`, in `#` and in the memory used. So the script must leave the log, and run on only one replica.
+fn on_address_key() -> mlua::Result<()> {
+    if with_run(|run| matches!(run.mode, Mode::Detached(_))) { Ok(()) } else { abort(Abort::Instructions) }
+}
+
+fn on_count(lua: &Lua) -> mlua::Result<()> {
     let used = lua.used_memory();
-    if used >= FIRST_COLLECTION_BYTES / 2 && used >= with_run(lua, |run| run.next_collection)? {
+    if used >= FIRST_COLLECTION_BYTES / 2 && used >= with_run(|run| run.next_collection) {
         lua.gc_collect()?;
         lua.gc_stop();
         let next_collection = lua.used_memory() + COLLECTION_STEP_BYTES;
-        with_run(lua, |run| run.next_collection = next_collection)?;
-        charge(lua, used / BYTES_PER_FUEL)?;
+        with_run(|run| run.next_collection = next_collection);
+        charge(used / BYTES_PER_FUEL)?;
     }
-    charge(lua, HOOK_INTERVAL as usize)
+    charge(HOOK_INTERVAL as usize)
 }

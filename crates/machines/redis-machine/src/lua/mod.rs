@@ -2,20 +2,23 @@
 //!
 //! A script sees no clock, no addresses and no state from earlier scripts. Its limits are counted in instructions and bytes.
 
+mod bit;
 mod convert;
 mod engine;
+mod host;
 mod json;
-mod keys;
+mod legacy;
 mod math;
 mod meter;
 mod msgpack;
 mod natives;
 mod pack;
-mod pattern;
-mod strings;
+mod sandbox;
+mod varargs;
 mod vm;
 
 pub(crate) use engine::{Engine, Stop};
+pub(crate) use host::{Host, HostReply};
 pub(crate) use meter::{MEMORY_MAX, Mode};
 pub(crate) use natives::sha1_hex;
-pub(crate) use vm::{Entry, Host, HostReply, Invocation, Source};
+pub(crate) use vm::{Entry, Invocation, Source};

@@ -2,8 +2,12 @@
 
 use mlua::{Lua, LuaString, Result, Table, Value};
 
-use super::convert::{ELEMENT_FUEL, KeyCensus, Results, gathered, number_of};
-use super::meter::{BYTES_PER_FUEL, DEPTH_MAX, charge, check_buffer, converting, failure};
+use super::convert::{ELEMENT_FUEL, KeyCensus, OUTPUT_CAPACITY, number_of};
+use super::meter::{
+    BYTES_PER_FUEL, DEPTH_MAX, charge, check_buffer, converting, failure, has_direct_calls, reserve,
+    reserved_string, result_string,
+};
+use super::varargs::{self, Results, Varargs};
 
 /// Deeper tables are packed as nil, which also ends cycles.
 const PACK_DEPTH_MAX: usize = 16;
@@ -11,15 +15,10 @@ const PACK_DEPTH_MAX: usize = 16;
 const NIL: u8 = 0xc0;
 const BAD_FORMAT: &str = "Bad data format in input.";
 
-pub(super) fn register(lua: &Lua, native: &Table) -> Result<()> {
-    native.set("msgpack_pack", lua.create_function(pack)?)?;
-    native.set("msgpack_unpack", lua.create_function(unpack)?)
-}
-
-fn pack(lua: &Lua, values: Table) -> Result<LuaString> {
-    let mut out = Vec::new();
-    gathered(&values)?.try_for_each(|value| pack_value(lua, &value?, 0, &mut out))?;
-    if out.is_empty() { Err(failure("MessagePack pack needs input.")) } else { lua.create_string(out) }
+pub(super) fn pack(lua: &Lua, (table, stack): Varargs) -> Result<LuaString> {
+    let mut out = Vec::with_capacity(OUTPUT_CAPACITY);
+    varargs::values(table.as_ref(), stack)?.try_for_each(|value| pack_value(lua, &value?, 0, &mut out))?;
+    if out.is_empty() { Err(failure("MessagePack pack needs input.")) } else { result_string(lua, &out) }
 }
 
 fn pack_value(lua: &Lua, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
@@ -28,7 +27,7 @@ fn pack_value(lua: &Lua, value: &Value, depth: usize, out: &mut Vec<u8>) -> Resu
         (Value::Boolean(flag), _) => out.push(0xc2 + u8::from(*flag)),
         (Value::String(text), _) => {
             let text = text.as_bytes();
-            charge(lua, text.len() / BYTES_PER_FUEL)?;
+            charge(text.len() / BYTES_PER_FUEL)?;
             match text.len() {
                 len @ ..32 => out.push(0xa0 | len as u8),
                 len @ ..256 => out.extend([0xd9, len as u8]),
@@ -43,20 +42,41 @@ fn pack_value(lua: &Lua, value: &Value, depth: usize, out: &mut Vec<u8>) -> Resu
 }
 
 fn pack_table(lua: &Lua, table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<()> {
-    let census = KeyCensus::of(lua, table)?;
-    let is_array = census.highest_index == Some(census.len);
-    let (short_tag, long_tag) = if is_array { (0x90, 0xdc) } else { (0x80, 0xde) };
-    if census.len < 16 {
-        out.push(short_tag | census.len as u8)
-    } else {
-        pack_long_header(long_tag, census.len, out)
+    if has_direct_calls() && table.raw_len() == 0 {
+        return pack_uncounted(lua, table, depth, out);
     }
+    let census = KeyCensus::of(table)?;
+    let is_array = census.highest_index == Some(census.len);
+    pack_table_header(is_array, census.len, out);
     if is_array {
         return (1..=census.len).try_for_each(|index| pack_value(lua, &table.raw_get(index)?, depth, out));
     }
     table.for_each(|key: Value, value: Value| {
         [key, value].iter().try_for_each(|item| pack_value(lua, item, depth, out))
     })
+}
+
+/// Packs a table without a first element. That is a map unless it is empty, so one pass does: the header follows once its length is known.
+fn pack_uncounted(lua: &Lua, table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<()> {
+    charge(ELEMENT_FUEL)?;
+    let start = out.len();
+    let mut len = 0;
+    table.for_each(|key: Value, value: Value| {
+        charge(ELEMENT_FUEL)?;
+        len += 1;
+        pack_value(lua, &key, depth, out)?;
+        pack_value(lua, &value, depth, out)
+    })?;
+    let end = out.len();
+    pack_table_header(len == 0, len, out);
+    let header_len = out.len() - end;
+    out[start..].rotate_right(header_len);
+    Ok(())
+}
+
+fn pack_table_header(is_array: bool, len: usize, out: &mut Vec<u8>) {
+    let (short_tag, long_tag) = if is_array { (0x90, 0xdc) } else { (0x80, 0xde) };
+    if len < 16 { out.push(short_tag | len as u8) } else { pack_long_header(long_tag, len, out) }
 }
 
 /// `tag` is for a 16-bit length; the next tag is for a 32-bit one.
@@ -91,8 +111,8 @@ fn pack_number(number: f64, out: &mut Vec<u8>) {
     tagged(if whole < 0 { 0xd0 } else { 0xcc } + size, &whole.to_be_bytes()[8 - (1 << size)..], out);
 }
 
-/// Up to `limit` values (0 is all) from `offset` on, and the offset after them, or -1 at the end.
-fn unpack(lua: &Lua, (text, limit, offset): (LuaString, usize, usize)) -> Result<(Table, i64)> {
+/// Reads up to `limit` values (0 is all) from `offset` on. Returns the offset after them, or -1 at the end, and the values.
+pub(super) fn unpack(lua: &Lua, (text, limit, offset): (LuaString, usize, usize)) -> Result<(i64, Varargs)> {
     let text = text.as_bytes();
     let rest = text.get(offset..).ok_or_else(|| {
         failure(format_args!("Start offset {offset} greater than input length {}.", text.len()))
@@ -104,10 +124,8 @@ fn unpack(lua: &Lua, (text, limit, offset): (LuaString, usize, usize)) -> Result
         }
         results.push(converting(lua, text.len(), || unpacker.value(0))?)?;
     }
-    Ok((
-        results.finish()?,
-        if unpacker.rest.is_empty() { -1 } else { (text.len() - unpacker.rest.len()) as i64 },
-    ))
+    let next_offset = if unpacker.rest.is_empty() { -1 } else { (text.len() - unpacker.rest.len()) as i64 };
+    Ok((next_offset, results.finish()?))
 }
 
 struct Unpacker<'a> {
@@ -125,7 +143,8 @@ impl<'a> Unpacker<'a> {
     }
 
     fn value(&mut self, depth: usize) -> Result<Value> {
-        charge(self.lua, ELEMENT_FUEL)?;
+        charge(ELEMENT_FUEL)?;
+        reserve(self.lua, 0)?;
         let tag = self.take(1)?[0];
         let number = match tag {
             ..0x80 | 0xe0.. => f64::from(tag as i8),
@@ -155,8 +174,8 @@ impl<'a> Unpacker<'a> {
         } as usize;
         let is_map = matches!(tag, 0x80..0x90 | 0xde | 0xdf);
         if !is_map && !matches!(tag, 0x90..0xa0 | 0xdc | 0xdd) {
-            charge(self.lua, len.min(self.rest.len()) / BYTES_PER_FUEL)?;
-            return self.lua.create_string(self.take(len)?).map(Value::String);
+            charge(len.min(self.rest.len()) / BYTES_PER_FUEL)?;
+            return reserved_string(self.lua, self.take(len)?).map(Value::String);
         }
         if depth >= DEPTH_MAX {
             return Err(failure(BAD_FORMAT));

@@ -1,9 +1,11 @@
 //! `struct`: packs numbers and strings into binary records. "Native" means little-endian with 64-bit longs on every replica.
 
-use mlua::{FromLua, Lua, LuaString, Result, Table, Value};
+use mlua::{FromLua, Lua, LuaString, MultiValue, Result, Table, Value};
+use smallvec::SmallVec;
 
-use super::convert::{ELEMENT_FUEL, Results, gathered};
-use super::meter::{BYTES_PER_FUEL, charge, check_buffer, failure};
+use super::convert::ELEMENT_FUEL;
+use super::meter::{BYTES_PER_FUEL, charge, check_buffer, failure, result_string};
+use super::varargs::{self, Results, Varargs};
 
 const INTEGER_BYTES_MAX: usize = 8;
 
@@ -43,14 +45,18 @@ impl Item {
     }
 
     /// Converts between little-endian and the item's byte order.
-    fn ordered(self, bytes: &[u8]) -> Vec<u8> {
-        if self.is_big_endian { bytes.iter().rev().copied().collect() } else { bytes.to_vec() }
+    fn ordered(self, bytes: &[u8]) -> SmallVec<u8, INTEGER_BYTES_MAX> {
+        if self.is_big_endian {
+            bytes.iter().rev().copied().collect()
+        } else {
+            bytes.iter().copied().collect()
+        }
     }
 }
 
-fn parse(lua: &Lua, mut format: &[u8]) -> Result<Vec<Item>> {
-    charge(lua, format.len() * ELEMENT_FUEL * 4)?;
-    let (mut items, mut is_big_endian, mut alignment) = (Vec::new(), false, 1);
+fn parse(mut format: &[u8]) -> Result<SmallVec<Item, 8>> {
+    charge(format.len() * ELEMENT_FUEL * 4)?;
+    let (mut items, mut is_big_endian, mut alignment) = (SmallVec::new(), false, 1);
     while let Some(option) = format.split_off_first() {
         let digits = format
             .split_off(..format.iter().take_while(|byte| byte.is_ascii_digit()).count())
@@ -89,10 +95,10 @@ fn parse(lua: &Lua, mut format: &[u8]) -> Result<Vec<Item>> {
     Ok(items)
 }
 
-fn pack(lua: &Lua, (format, values): (LuaString, Table)) -> Result<LuaString> {
-    let (mut values, mut out) = (gathered(&values)?, Vec::new());
+fn pack(lua: &Lua, (format, table, stack): (LuaString, Option<Table>, MultiValue)) -> Result<LuaString> {
+    let (mut values, mut out) = (varargs::values(table.as_ref(), stack)?, Vec::new());
     let mut next = || values.next().unwrap_or(Ok(Value::Nil));
-    for item in parse(lua, &format.as_bytes())? {
+    for item in parse(&format.as_bytes())? {
         out.resize(item.align(out.len()), 0);
         match item.kind {
             Kind::Padding => out.push(0),
@@ -105,7 +111,7 @@ fn pack(lua: &Lua, (format, values): (LuaString, Table)) -> Result<LuaString> {
             }
             Kind::Chars | Kind::Terminated => {
                 let text = LuaString::from_lua(next()?, lua)?.as_bytes();
-                charge(lua, text.len() / BYTES_PER_FUEL)?;
+                charge(text.len() / BYTES_PER_FUEL)?;
                 out.extend_from_slice(if item.size == 0 {
                     &text
                 } else {
@@ -116,10 +122,10 @@ fn pack(lua: &Lua, (format, values): (LuaString, Table)) -> Result<LuaString> {
         }
         check_buffer(lua, out.len())?;
     }
-    lua.create_string(out)
+    result_string(lua, &out)
 }
 
-fn unpack(lua: &Lua, (format, data, position): (LuaString, LuaString, Option<usize>)) -> Result<Table> {
+fn unpack(lua: &Lua, (format, data, position): (LuaString, LuaString, Option<usize>)) -> Result<Varargs> {
     let (data, too_short) = (data.as_bytes(), || failure("data string too short"));
     let mut offset = position
         .unwrap_or(1)
@@ -128,7 +134,7 @@ fn unpack(lua: &Lua, (format, data, position): (LuaString, LuaString, Option<usi
         .ok_or_else(|| failure("offset is out of range"))?;
     // A number is held back, in case it is the length of a `c0` that follows.
     let (mut results, mut number) = (Results::new(lua)?, None::<f64>);
-    for item in parse(lua, &format.as_bytes())? {
+    for item in parse(&format.as_bytes())? {
         offset = item.align(offset);
         let rest = data.get(offset..).ok_or_else(too_short)?;
         let size = match item.kind {
@@ -141,12 +147,12 @@ fn unpack(lua: &Lua, (format, data, position): (LuaString, LuaString, Option<usi
             _ => item.size,
         };
         let bytes = rest.get(..size).ok_or_else(too_short)?;
-        charge(lua, size / BYTES_PER_FUEL)?;
+        charge(size / BYTES_PER_FUEL)?;
         offset += size + usize::from(item.kind == Kind::Terminated);
         number.take().map_or(Ok(()), |number| results.push(number))?;
         match item.kind {
             Kind::Padding => {}
-            Kind::Chars | Kind::Terminated => results.push(lua.create_string(bytes)?)?,
+            Kind::Chars | Kind::Terminated => results.push(result_string(lua, bytes)?)?,
             _ => number = Some(read_number(item, bytes)),
         }
     }
@@ -166,7 +172,7 @@ fn read_number(item: Item, bytes: &[u8]) -> f64 {
     }
 }
 
-fn size(lua: &Lua, format: LuaString) -> Result<usize> {
+fn size(_: &Lua, format: LuaString) -> Result<usize> {
     let add = |offset, item: Item| {
         if item.size == 0 {
             Err(failure("options 'c0' - 's' have undefined sizes"))
@@ -174,5 +180,5 @@ fn size(lua: &Lua, format: LuaString) -> Result<usize> {
             Ok(item.align(offset) + item.size)
         }
     };
-    parse(lua, &format.as_bytes())?.into_iter().try_fold(0, add)
+    parse(&format.as_bytes())?.into_iter().try_fold(0, add)
 }

@@ -1,104 +1,79 @@
 -- Builds the environment in which scripts run, and returns the entry points. `native` holds the functions written in Rust.
+--
+-- Scripts are charged for the instructions that they run here, and can see its line numbers in errors. So a released version's file never changes.
 local native = ...
 
-local error, getmetatable, next, pcall, rawget, rawset, select, setmetatable, tostring, type, unpack =
-  error, getmetatable, next, pcall, rawget, rawset, select, setmetatable, tostring, type, unpack
-local charge = native.charge
+local collectgarbage, error, next, pcall, rawget, select, setmetatable, tonumber, tostring, type, unpack =
+  collectgarbage, error, next, pcall, rawget, select, setmetatable, tonumber, tostring, type, unpack
+local find, substring, screen, host = string.find, string.sub, native.screen, native.host
 
 -- The state of one run.
-local host, protocol, names, name_count, gsub_depth, registered
+local protocol, names, name_count, registered, callbacks
 
--- Read-only tables: empty proxies, so that no script can leave anything behind for the next.
+-- The phases of c/sandbox.h.
+local RUNNING, LIBRARY_CHANGED, LOADING, SEALING = 202, 203, 204, 205
 
-local contents = {}
+-- Whatever all scripts share is read-only, so that none can leave anything behind for the next.
 
-local function refuse_write() error("Attempt to modify a readonly table", 2) end
-
-local hidden_metatable = setmetatable({}, { __newindex = refuse_write, __metatable = false })
-contents[hidden_metatable] = {}
-
-local function readonly(fields)
-  local metatable = { __index = fields, __newindex = refuse_write, __metatable = hidden_metatable }
-  local proxy = setmetatable({}, metatable)
-  contents[proxy] = fields
-  return proxy, metatable
+local function readonly(fields, metatable)
+  collectgarbage("setpause", SEALING)
+  local copy = {}
+  for name, value in next, fields do copy[name] = value end
+  setmetatable(copy, metatable)
+  collectgarbage("setpause", RUNNING)
+  return copy
 end
 
-local function strict(fields)
-  return setmetatable(fields, {
-    __index = function(_, name)
-      error("Script attempted to access nonexistent global variable '" .. (type(name) == "string" and name or "?") .. "'", 2)
-    end,
-  })
-end
+local hidden_metatable = readonly {}
 
-local function guarded(write)
-  return function(target, ...)
-    if contents[target] then error("Attempt to modify a readonly table", 2) end
-    return write(target, ...)
-  end
-end
+local strict = {
+  __metatable = hidden_metatable,
+  __index = function(_, name)
+    error("Script attempted to access nonexistent global variable '" .. (type(name) == "string" and name or "?") .. "'", 2)
+  end,
+}
 
-local globals = { assert = assert, error = error, getmetatable = getmetatable, ipairs = ipairs, rawequal = rawequal, select = select,
-  tonumber = tonumber, type = type, _VERSION = _VERSION, setmetatable = guarded(setmetatable) }
--- KEYS and ARGV come and go. In `globals` they would make its order depend on earlier scripts.
-local inputs = strict {}
-local environment, environment_metatable = readonly(setmetatable(globals, { __index = inputs }))
-globals._G = environment
+local globals = { assert = assert, error = error, getmetatable = getmetatable, ipairs = ipairs, next = next, pairs = pairs,
+  rawequal = rawequal, rawget = rawget, rawset = rawset, select = select, setmetatable = setmetatable, tonumber = tonumber, type = type,
+  unpack = unpack, _VERSION = _VERSION }
 
-function globals.rawget(target, key) return rawget(contents[target] or target, key) end
+-- The read-only copy of `globals`.
+local environment
 
 function globals.loadstring(text) return native.loadstring(text, environment) end
 
 function globals.collectgarbage() return 0 end
 
--- Addresses differ between replicas. They would show in tostring, and in the layout of a table with keys that are hashed by address.
+-- Addresses differ between replicas, so a counter stands for them.
 
 local by_address = { table = true, ["function"] = true, thread = true, userdata = true }
-local substring = string.sub
 
 function globals.tostring(value)
   local text, kind = tostring(value), type(value)
   if not by_address[kind] or type(text) ~= "string" or substring(text, 1, #kind + 4) ~= kind .. ": 0x" then return text end
   names = names or {}
-  if not names[value] then
+  if not names[text] then
     name_count = name_count + 1
-    names[value] = kind .. ": 0x" .. name_count
+    names[text] = kind .. ": 0x" .. name_count
   end
-  return names[value]
-end
-
-local null = native.cjson.null
-
--- Every assignment to a computed key passes it through this function: see keys.rs.
-local function checked_key(key)
-  if by_address[type(key)] and key ~= null then error("a " .. type(key) .. " cannot be a table key in a replicated script", 2) end
-  return key
-end
-string.checked_key = checked_key
-
-globals.rawset = guarded(function(target, key, ...) return rawset(target, checked_key(key), ...) end)
-
-function globals.next(target, key) return next(contents[target] or target, checked_key(key)) end
-
-function globals.pairs(target)
-  if type(target) ~= "table" then error("bad argument #1 to 'pairs' (table expected, got " .. type(target) .. ")", 2) end
-  return contents[target] and globals.next or next, target, nil
+  return names[text]
 end
 
 -- Whatever catches errors passes them to `screen`, which raises those again that end the script.
 
 local function screened(ok, ...)
   if ok then return ok, ... end
-  return false, native.screen((...))
+  return false, screen((...))
 end
 
-local function error_as_text(ok, ...)
-  if not ok and type((...)) == "table" and type(rawget(..., "err")) == "string" then return false, rawget(..., "err") end
-  return ok, ...
+local function screened_as_text(ok, ...)
+  if ok then return ok, ... end
+  local failure = screen((...))
+  if type(failure) == "table" and type(rawget(failure, "err")) == "string" then return false, rawget(failure, "err") end
+  return false, failure
 end
 
-function globals.pcall(...) return error_as_text(screened(pcall(...))) end
+function globals.pcall(...) return screened_as_text(pcall(...)) end
 
 local function handled(handler, ok, ...)
   if ok then return ok, ... end
@@ -111,115 +86,58 @@ local create, resume = coroutine.create, coroutine.resume
 
 local function raised(ok, ...)
   if ok then return ... end
-  error(..., 0)
+  error(screen((...)), 0)
 end
 
 function coroutine.resume(...) return screened(resume(...)) end
 
 function coroutine.wrap(body)
   local thread = create(body)
-  return function(...) return raised(screened(resume(thread, ...))) end
+  return function(...) return raised(resume(thread, ...)) end
 end
 
--- Library functions that could otherwise run long for a single instruction, or overflow.
-
-function globals.unpack(list, first, last)
-  local from, to = first or 1, last or (type(list) == "table" and #list or 0)
-  if to - from <= -1 then return end
-  if to - from >= 8000 or not (from + 2^31 >= 0 and to - 2^31 < -1) then error("too many results to unpack", 2) end
-  -- The arguments count towards Lua's limit on results.
-  if first == nil and last == nil then return unpack(list) end
-  return unpack(list, first, last)
-end
-
-local insert, sort, rep = table.insert, table.sort, string.rep
-
-table.insert = guarded(function(list, ...)
-  if select("#", ...) > 1 then
-    local position = tonumber((...)) or 0
-    if not (position > -2^30 and position < 2^30) then error("bad argument #2 to 'insert' (position out of bounds)", 2) end
-    if position < #list - 64 then charge((#list - position) / 4) end
-  end
-  return insert(list, ...)
-end)
-
-function table.sort(list, ...)
-  charge(#list * 16)
-  return sort(list, ...)
-end
+local rep, long_rep = string.rep, native.rep
 
 function string.rep(text, count)
+  -- Lua would count all the way, for the price of one instruction.
   if text == "" then return "" end
+  -- Lua's own function builds a long result from ever longer parts, and hashes each.
+  if type(text) == "string" and #text * (tonumber(count) or 0) > 4096 then return long_rep(text, count) end
   return rep(text, count)
 end
 
 table.foreach, table.setn, string.gfind = nil, nil, nil
 
-local function spread(list) return unpack(list, 1, list.n) end
-
-function string.find(...) return spread(native.find(...)) end
-
-function string.match(...) return spread(native.match(...)) end
-
-function string.gmatch(text, pattern)
-  local position = 0
-  return function()
-    local captures
-    position, captures = native.match_next(text, pattern, position)
-    return spread(captures)
-  end
-end
-
--- An error in a callback is carried around the Rust code, which would turn it into text with addresses in it.
-function string.gsub(text, pattern, replacement, limit)
-  local kind = type(replacement)
-  if kind ~= "function" and kind ~= "table" then return native.gsub(text, pattern, replacement, limit) end
-  if gsub_depth == 8 then error("gsub is nested too deeply", 2) end
-  local callback = kind == "function" and replacement or function(key) return replacement[key] end
-  local ok, value = true, nil
-  local function protected_callback(...)
-    if not ok then return nil end
-    gsub_depth = gsub_depth + 1
-    ok, value = screened(pcall(callback, ...))
-    gsub_depth = gsub_depth - 1
-    return ok and value
-  end
-  local result, count = native.gsub(text, pattern, protected_callback, limit)
-  if not ok then error(value, 0) end
-  return result, count
-end
-
-getmetatable("").__metatable = hidden_metatable
-
 for name, portable in next, native.math do math[name] = portable end
 
--- Redis' own libraries. Functions in Rust take and return their variable arguments in a table.
+-- Redis' own libraries. Rust can hold only a few thousand Lua values at a time. So a variable number of arguments or results follows
+-- a nil on the stack if they are few, and comes in a table otherwise.
 
-local function gather(...) return { n = select("#", ...), ... } end
+local STACK_VALUES_MAX = native.stack_values_max
 
-local bit = native.bit
-for _, name in ipairs { "band", "bor", "bxor" } do
-  local binary, tobit = bit[name], bit.tobit
-  bit[name] = function(first, ...)
-    local result, rest = tobit(first), { ... }
-    for index = 1, select("#", ...) do result = binary(result, rest[index]) end
-    return result
-  end
+local function passed(...)
+  local count = select("#", ...)
+  if count > STACK_VALUES_MAX then return { n = count, ... } end
+  return nil, ...
 end
 
+local function received(list, ...)
+  if list then return unpack(list, 1, list.n) end
+  return ...
+end
+
+local function received_after(offset, ...) return offset, received(...) end
+
 local cmsgpack = {
-  pack = function(...) return native.msgpack_pack(gather(...)) end,
-  unpack = function(text) return spread((native.msgpack_unpack(text, 0, 0))) end,
-  unpack_limit = function(text, limit, offset)
-    local values, next_offset = native.msgpack_unpack(text, limit, offset or 0)
-    return next_offset, spread(values)
-  end,
+  pack = function(...) return native.msgpack_pack(passed(...)) end,
+  unpack = function(text) return received(select(2, native.msgpack_unpack(text, 0, 0))) end,
+  unpack_limit = function(text, limit, offset) return received_after(native.msgpack_unpack(text, limit, offset or 0)) end,
 }
 function cmsgpack.unpack_one(text, offset) return cmsgpack.unpack_limit(text, 1, offset) end
 
 local struct = {
-  pack = function(format, ...) return native.struct_pack(format, gather(...)) end,
-  unpack = function(...) return spread(native.struct_unpack(...)) end,
+  pack = function(format, ...) return native.struct_pack(format, passed(...)) end,
+  unpack = function(...) return received(native.struct_unpack(...)) end,
   size = native.struct_size,
 }
 
@@ -237,14 +155,20 @@ local loader = {}
 for name, value in next, shared do redis[name], loader[name] = value, value end
 
 function redis.call(...)
-  local reply, is_error = host(gather(...), protocol)
+  local reply, is_error
+  -- Scripts call nothing more often, so the usual case goes without the call of `passed`.
+  if select("#", ...) <= STACK_VALUES_MAX then
+    reply, is_error = host(protocol, nil, ...)
+  else
+    reply, is_error = host(protocol, passed(...))
+  end
   if is_error then error(reply) end
   return reply
 end
 
-function redis.pcall(...) return (host(gather(...), protocol)) end
+function redis.pcall(...) return (host(protocol, passed(...))) end
 
-function redis.acl_check_cmd(...) return (host(gather(...), nil)) end
+function redis.acl_check_cmd(...) return (host(nil, passed(...))) end
 
 function redis.setresp(version)
   if version ~= 2 and version ~= 3 then error("RESP version must be 2 or 3.", 0) end
@@ -265,7 +189,7 @@ end
 function redis.error_reply(text)
   if type(text) ~= "string" then return { err = wrong_arguments } end
   if substring(text, 1, 1) == "-" then text = substring(text, 2) end
-  return { err = text == "" and "ERR" or string.find(text, " ", 1, true) and text or "ERR " .. text }
+  return { err = text == "" and "ERR" or find(text, " ", 1, true) and text or "ERR " .. text }
 end
 
 function redis.replicate_commands() return true end
@@ -278,10 +202,21 @@ function redis.breakpoint() return false end
 
 function redis.debug() end
 
-for name, library in next, { bit = bit, cjson = native.cjson, cmsgpack = cmsgpack, coroutine = coroutine, math = math, redis = redis,
-  string = string, struct = struct, table = table } do
+for name, library in next, { bit = native.bit, cjson = native.cjson, cmsgpack = cmsgpack, coroutine = coroutine, math = math,
+  os = { clock = native.clock }, redis = redis, string = string, struct = struct, table = table } do
   globals[name] = readonly(library)
 end
+globals.server = globals.redis
+
+local string_metatable = getmetatable("")
+string_metatable.__index, string_metatable.__metatable = globals.string, hidden_metatable
+
+-- KEYS and ARGV come and go. In `environment` they would make its order depend on earlier scripts.
+local inputs = setmetatable({}, strict)
+environment = readonly(globals, { __index = inputs, __metatable = hidden_metatable })
+collectgarbage("setpause", SEALING)
+environment._G = environment
+collectgarbage("setpause", RUNNING)
 
 -- Function libraries.
 
@@ -311,46 +246,46 @@ function loader.register_function(...)
   if count == 1 then name, callback, description, flags = named_arguments(name) else description, flags = nil, nil end
   if type(name) ~= "string" then error("first argument to redis.register_function must be a string", 0) end
   if type(callback) ~= "function" then error("second argument to redis.register_function must be a function", 0) end
-  registered[#registered + 1] = { name = name, callback = callback, description = description, flags = flags }
+  registered[#registered + 1] = { name = name, description = description, flags = flags }
+  callbacks[name] = callback
 end
 
-local loader_globals = strict { redis = (readonly(strict(loader))) }
+local loader_api = readonly(loader, strict)
+local loader_globals = setmetatable({ redis = loader_api, server = loader_api }, strict)
 
-local function expose(fields)
-  environment_metatable.__index, contents[environment] = fields, fields
+-- A library's top level sees `loader_globals`, and its functions see what scripts see.
+local library_metatable = { __index = environment, __metatable = hidden_metatable }
+
+-- Each entry point returns whether it succeeded, and then its result or error.
+local entry_points = { environment = environment, library_environment = readonly({}, library_metatable) }
+
+-- Its results are the descriptions of the library's functions, and their callbacks by name.
+function entry_points.register(chunk)
+  local descriptions, by_name = {}, {}
+  registered, callbacks, library_metatable.__index = descriptions, by_name, loader_globals
+  collectgarbage("setpause", LOADING)
+  local ok, failure = pcall(chunk)
+  collectgarbage("setpause", RUNNING)
+  registered, callbacks, library_metatable.__index = nil, nil, environment
+  if not ok then return false, screen(failure) end
+  return true, descriptions, by_name
 end
 
-local function reset(new_host, keys, arguments)
-  host, protocol, names, name_count, gsub_depth, registered = new_host, 2, nil, 0, 0, nil
-  inputs.KEYS, inputs.ARGV = keys, arguments
-  expose(globals)
+-- It also returns the protocol that the script has chosen.
+function entry_points.evaluate(chunk, keys, arguments)
+  protocol, names, name_count, inputs.KEYS, inputs.ARGV = 2, nil, 0, keys, arguments
+  local ok, value = pcall(chunk)
+  if not ok then value = screen(value) end
+  return ok, value, protocol
 end
 
-local function register(chunk)
-  reset()
-  local functions = {}
-  registered = functions
-  expose(loader_globals)
-  chunk()
-  return functions
+-- It also returns the protocol, and whether the function has changed anything that its library's top level created.
+function entry_points.call(callback, keys, arguments)
+  protocol, names, name_count, inputs.KEYS, inputs.ARGV = 2, nil, 0, nil, nil
+  local ok, value = pcall(callback, keys, arguments)
+  local has_changed_library = collectgarbage("setpause", RUNNING) == LIBRARY_CHANGED
+  if not ok then value = screen(value) end
+  return ok, value, protocol, has_changed_library
 end
 
-local function evaluate(chunk, new_host, keys, arguments)
-  reset(new_host, keys, arguments)
-  return (chunk())
-end
-
--- The library's top level runs again for every call, so that its local variables carry nothing from one call to the next.
-local function call_function(chunk, new_host, keys, arguments, name)
-  for _, entry in ipairs(register(chunk)) do
-    if entry.name == name then
-      reset(new_host)
-      return (entry.callback(keys, arguments))
-    end
-  end
-end
-
-local function protected(body)
-  return function(...) return screened(pcall(body, ...)) end
-end
-
+return entry_points

@@ -5,6 +5,9 @@ use state_machine::Version;
 
 use crate::replica::{Replica, batch, client};
 
+/// The last version with the legacy sandbox, and the current one.
+const SANDBOXES: [Version; 2] = [Version(7), Version::SUPPORTED];
+
 #[test]
 fn a_script_that_outgrows_the_used_interpreter_runs_its_commands_once() {
     let script = "local first = redis.call('incr', 'n')
@@ -55,7 +58,7 @@ fn the_end_of_the_budget_cannot_be_caught() {
 
 #[test]
 fn a_script_sees_no_addresses_and_leaves_nothing_behind() {
-    let mut replica = Replica::new();
+    let mut replicas = SANDBOXES.map(Replica::at);
     for (script, expected) in [
         ("return tostring({}) .. tostring(pcall)", "table: 0x1function: 0x2"),
         ("rawset(_G, 'leak', 1)", "readonly table"),
@@ -67,12 +70,19 @@ fn a_script_sees_no_addresses_and_leaves_nothing_behind() {
         ("return cjson.encode(1.25)", "$4 1.25"),
         ("return string.find(string.rep('a', 300000), string.rep('a?', 300000))", "pattern too complex"),
         ("return unpack({}, -2^31, 2^31 - 1)", "too many results"),
-        ("return select('#', unpack({}, -2^31, 2 - 2^31)) + select('#', unpack({}, 2^40, -2^40))", ":3"),
+        ("return select('#', unpack({}, -2^31, 2 - 2^31)) + select('#', unpack({}, 2^30, -2^30))", ":3"),
+        ("setmetatable(redis, {})", "readonly table"),
+        ("setmetatable(_G, nil)", "readonly table"),
+        ("getmetatable(_G).__index = {}", "readonly table"),
+        ("string.rep = nil", "readonly table"),
+        ("leak = 1", "user_script:1: Attempt to modify a readonly table"),
         ("local function f() return 1 + f() end return f()", "stack overflow"),
         ("local function f() return (string.gsub('a', '.', f)) end return f()", "nested too deeply"),
     ] {
-        let reply = replica.eval(script);
-        assert!(reply.contains(expected), "{script}: {reply}");
+        for replica in &mut replicas {
+            let reply = replica.eval(script);
+            assert!(reply.contains(expected), "{script}: {reply}");
+        }
     }
 }
 
@@ -130,8 +140,8 @@ fn one_string_cannot_stand_for_unbounded_metadata() {
 }
 
 #[test]
-fn the_libraries_written_in_rust_answer_as_the_originals_do() {
-    let mut replica = Replica::new();
+fn the_libraries_answer_as_the_originals_do() {
+    let mut replicas = SANDBOXES.map(Replica::at);
     for (expression, expected) in [
         ("string.find('a.b', '.', 1, true)", "2,2"),
         ("string.find('key:42', '(%d+)$')", "5,6,42"),
@@ -146,21 +156,126 @@ fn the_libraries_written_in_rust_answer_as_the_originals_do() {
         ("bit.tohex(bit.bxor(-1, 255, 1)), bit.rshift(-1, 28)", "ffffff01,15"),
         ("cjson.encode(cjson.decode('[1.5, \"\\\\u00e9/\", null, {}]'))", "[1.5,\"é\\/\",null,{}]"),
         ("cmsgpack.unpack(cmsgpack.pack(-129, 2^40, 0.5, 'x'))", "-129,1099511627776,0.5,x"),
+        ("cmsgpack.unpack_one(cmsgpack.pack(7, 8))", "1,7"),
+        ("cmsgpack.pack({a = {}}):byte(1, -1)", "129,161,97,144"),
+        ("cmsgpack.unpack(cmsgpack.pack({a = {b = 5}, [2] = 6})).a.b", "5"),
+        (
+            "cmsgpack.pack(cmsgpack.unpack('\\222\\0\\16' .. ('abcdefghijklmnop'):gsub('.', '%0\\1'))):byte(1, 3)",
+            "222,0,16",
+        ),
+        ("select(-2, cmsgpack.unpack(cmsgpack.pack(('x'):rep(64):byte(1, -1)) .. '\\1'))", "120,1"),
+        (
+            "select('#', struct.unpack(('B'):rep(300), struct.pack(('B'):rep(300), ('x'):rep(300):byte(1, -1))))",
+            "301",
+        ),
+        ("bit.band(7), bit.bor(1, '2', 4.5, 2^32 + 8), tostring(pcall(bit.band, 1, nil))", "7,15,false"),
+        (
+            "cjson.encode({[2] = 1}), cjson.encode({[1.5] = {}}), cjson.encode({a = {true}})",
+            "[null,1],{\"1.5\":{}},{\"a\":[true]}",
+        ),
+        (
+            "cjson.encode({0.1 + 0.2, 1e-5, -19.99, 2^40, 1e15, 1 / 3})",
+            "[0.3,1e-05,-19.99,1099511627776,1e+15,0.33333333333333]",
+        ),
+        ("cjson.encode('a\\1\\tb\\127'), cjson.decode('\"\\\\\"a\\\\/b\"')", "\"a\\u0001\\tb\\u007f\",\"a/b"),
     ] {
-        let reply = replica.eval(&format!("return {{ok = table.concat({{{expression}}}, ',')}}"));
-        assert_eq!(reply, format!("+{expected}"), "{expression}");
+        for replica in &mut replicas {
+            let reply = replica.eval(&format!("return {{ok = table.concat({{{expression}}}, ',')}}"));
+            assert_eq!(reply, format!("+{expected}"), "{expression}");
+        }
     }
 }
 
 #[test]
 fn a_function_keeps_no_state_between_calls() {
-    let mut replica = Replica::new();
-    let library =
-        "#!lua name=counter\nlocal n = 0 redis.register_function('next', function() n = n + 1 return n end)";
-    let load = batch(client(1, 1), &[vec!["function", "load", library]]);
-    replica.apply(&Request::Batch(load));
-    assert_eq!(replica.run("fcall next 0; fcall next 0"), ":1 :1");
-    assert_eq!(replica.restored().run("fcall next 0"), ":1");
+    for (state, change, seen) in [
+        ("0", "state = state + 1", "state"),
+        ("{n = 0}", "state.n = state.n + 1", "state.n"),
+        ("{{}}", "table.insert(state[1], 1)", "#state[1]"),
+        ("{1, 2}", "table.remove(state)", "#state"),
+        ("{}", "rawset(state, #state + 1, 1)", "#state"),
+        ("{}", "setmetatable(state, {n = (getmetatable(state) or {n = 0}).n + 1})", "getmetatable(state).n"),
+        ("('123'):gmatch('.')", "", "tonumber(state())"),
+        ("(function() local n = 0 return function() n = n + 1 return n end end)()", "", "state()"),
+        ("{n = 0}", "coroutine.wrap(function() state.n = state.n + 1 end)()", "state.n"),
+    ] {
+        let library = format!(
+            "#!lua name=counter\nlocal state = {state}
+            redis.register_function('next', function() {change} return {seen} end)
+            redis.register_function('fail', function() {change} error({seen}) end)"
+        );
+        let mut replica = Replica::new();
+        replica.apply(&Request::Batch(batch(client(1, 1), &[vec!["function", "load", &library]])));
+        assert_eq!(replica.run("fcall next 0; fcall next 0"), ":1 :1", "{state}: {change}");
+        assert!(replica.run("fcall fail 0").starts_with("-ERR"));
+        assert_eq!(replica.run("fcall next 0"), ":1", "{state}: {change}");
+        assert_eq!(replica.restored().run("fcall next 0"), ":1");
+    }
+}
+
+#[test]
+fn a_script_leaves_the_log_before_an_address_becomes_a_key() {
+    for script in [
+        "local t = {[{}] = 1}",
+        "local t = {} t[pcall] = 1",
+        "local t, k = {}, {} t.x, t[k] = 1, 2",
+        "pcall(rawset, {}, {}, 1)",
+        "coroutine.resume(coroutine.create(function() local t = {} t[coroutine.running()] = 1 end))",
+        "loadstring('local t = {} t[t] = 1')()",
+    ] {
+        assert!(leaves_the_log(script), "{script}");
+    }
+    assert!(!leaves_the_log("local t = {[cjson.null] = 1, [true] = tostring({})} return t[t], t[pcall]"));
+    assert_eq!(Replica::new().eval("local t, k = {}, {} t[k] = 5 return t[k]"), ":5");
+}
+
+#[test]
+fn library_functions_are_charged_for_their_work() {
+    const DATA: &str = "local text, list = ('a'):rep(50000), {('b'):rep(4000):byte(1, -1)}";
+    assert!(!leaves_the_log(DATA));
+    for work in [
+        "text:find('a.-a.-b')",
+        "text:find('a*b')",
+        "text:find('%bab')",
+        "text:find('b', 1, true)",
+        "text:find(text .. 'b', 1, true)",
+        "text:find('aab', 1, true)",
+        "('x'):find('[' .. text .. ']')",
+        "text:gmatch('b')()",
+        "('xxxxxxxx'):gsub('', ('%0'):rep(1000))",
+        "text:upper()",
+        "text:sub(2)",
+        "('%s'):format(text)",
+        "table.insert(list, 1, 1)",
+        "table.remove(list, 1)",
+        "table.sort(list)",
+        "table.maxn(list)",
+        "table.concat(list)",
+        "table.foreachi(list, math.randomseed)",
+    ] {
+        assert!(leaves_the_log(&format!("{DATA} for _ = 1, 1000 do {work} end")), "{work}");
+    }
+}
+
+#[test]
+fn a_command_takes_as_many_arguments_as_lua_can_unpack() {
+    for mut replica in SANDBOXES.map(Replica::at) {
+        for count in [62, 63, 7990] {
+            let script = format!(
+                "local items = {{}} for i = 1, {count} do items[i] = 'item' .. i end
+                return redis.call('rpush', 'list{count}', unpack(items))"
+            );
+            assert_eq!(replica.eval(&script), format!(":{count}"));
+        }
+        assert!(
+            replica.eval("return redis.call('set', 'k', 'v', nil)").contains("must be strings or integers")
+        );
+    }
+}
+
+fn leaves_the_log(script: &str) -> bool {
+    let call = Request::Batch(batch(client(1, 1), &[vec!["eval", script, "0"]]));
+    matches!(Replica::new().apply(&call).refusal, Some(Refusal::LongScript(_)))
 }
 
 #[test]

@@ -4,9 +4,10 @@ use std::ops::Range;
 
 use mlua::{Lua, LuaString, MultiValue, Result, Table, Value};
 
-use super::convert::{ELEMENT_FUEL, Results};
-use super::meter::{BYTES_PER_FUEL, charge, check_buffer, failure, fuel_left, holding};
 use super::pattern::{Capture, Matcher};
+use crate::lua::convert::ELEMENT_FUEL;
+use crate::lua::meter::{BYTES_PER_FUEL, charge, check_buffer, failure, fuel_left, holding};
+use crate::lua::varargs::{Results, Varargs};
 
 pub(super) fn register(lua: &Lua, native: &Table) -> Result<()> {
     native.set("find", lua.create_function(find)?)?;
@@ -34,13 +35,13 @@ struct Match {
     captures: Vec<Capture>,
 }
 
-fn search(lua: &Lua, text: &[u8], (how, pattern): (Search, &[u8]), start: usize) -> Result<Option<Match>> {
-    let mut matcher = Matcher::new(text, fuel_left(lua)?);
+fn search(text: &[u8], (how, pattern): (Search, &[u8]), start: usize) -> Result<Option<Match>> {
+    let mut matcher = Matcher::new(text, fuel_left());
     let span = match how {
         Search::Plain => matcher.search_plain(pattern, start),
         _ => matcher.search(pattern, start, matches!(how, Search::Anchored)),
     };
-    charge(lua, matcher.steps as usize + ELEMENT_FUEL)?;
+    charge(matcher.steps as usize + ELEMENT_FUEL)?;
     Ok(span.map_err(failure)?.map(|span| Match { span, captures: matcher.captures }))
 }
 
@@ -64,7 +65,7 @@ impl Match {
 }
 
 /// No match gives a single nil.
-fn results(lua: &Lua, values: Option<Vec<Value>>) -> Result<Table> {
+fn results(lua: &Lua, values: Option<Vec<Value>>) -> Result<Varargs> {
     let mut results = Results::new(lua)?;
     values.unwrap_or(vec![Value::Nil]).into_iter().try_for_each(|value| results.push(value))?;
     results.finish()
@@ -79,28 +80,28 @@ fn start_offset(position: Option<f64>, len: usize) -> usize {
 fn find(
     lua: &Lua,
     (text, pattern, position, is_plain): (LuaString, LuaString, Option<f64>, bool),
-) -> Result<Table> {
+) -> Result<Varargs> {
     let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
-    charge(lua, pattern.len())?;
+    charge(pattern.len())?;
     let is_plain = is_plain || !pattern.iter().any(|byte| b"^$*+?.([%-".contains(byte));
     let how = if is_plain { (Search::Plain, &*pattern) } else { Search::of(&pattern) };
-    let values = search(lua, &text, how, start_offset(position, text.len()))?.map(|found| {
+    let values = search(&text, how, start_offset(position, text.len()))?.map(|found| {
         let bounds = [found.span.start + 1, found.span.end].map(|bound| Value::Number(bound as f64));
         found.captured(lua, &text).map(|captures| bounds.into_iter().chain(captures).collect())
     });
     results(lua, values.transpose()?)
 }
 
-fn first_match(lua: &Lua, (text, pattern, position): (LuaString, LuaString, Option<f64>)) -> Result<Table> {
+fn first_match(lua: &Lua, (text, pattern, position): (LuaString, LuaString, Option<f64>)) -> Result<Varargs> {
     let text = text.as_bytes();
-    let found = search(lua, &text, Search::of(&pattern.as_bytes()), start_offset(position, text.len()))?;
+    let found = search(&text, Search::of(&pattern.as_bytes()), start_offset(position, text.len()))?;
     results(lua, found.map(|found| found.values(lua, &text)).transpose()?)
 }
 
 /// One step of `gmatch`: the offset for the next step, and the values.
-fn match_next(lua: &Lua, (text, pattern, offset): (LuaString, LuaString, usize)) -> Result<(usize, Table)> {
+fn match_next(lua: &Lua, (text, pattern, offset): (LuaString, LuaString, usize)) -> Result<(usize, Varargs)> {
     let text = text.as_bytes();
-    let found = search(lua, &text, (Search::Anywhere, &pattern.as_bytes()), offset)?;
+    let found = search(&text, (Search::Anywhere, &pattern.as_bytes()), offset)?;
     let next =
         found.as_ref().map_or(text.len() + 1, |found| found.span.end + usize::from(found.span.is_empty()));
     Ok((next, results(lua, found.map(|found| found.values(lua, &text)).transpose()?)?))
@@ -119,7 +120,7 @@ fn gsub(
     });
     let (mut out, mut count, mut copied, mut offset) = (Vec::new(), 0, 0, 0);
     while count < limit
-        && let Some(found) = search(lua, &text, how, offset)?
+        && let Some(found) = search(&text, how, offset)?
     {
         out.extend_from_slice(&text[copied..found.span.start]);
         replace(lua, &text, &found, &replacement, &mut out)?;
@@ -127,14 +128,14 @@ fn gsub(
             (count + 1, found.span.end, found.span.end + usize::from(found.span.is_empty()));
     }
     out.extend_from_slice(&text[copied..]);
-    charge(lua, text.len() / BYTES_PER_FUEL)?;
+    charge(text.len() / BYTES_PER_FUEL)?;
     Ok((lua.create_string(out)?, count))
 }
 
 fn replace(lua: &Lua, text: &[u8], found: &Match, replacement: &Value, out: &mut Vec<u8>) -> Result<()> {
     let values = found.values(lua, text)?;
     let value = match replacement {
-        Value::Function(function) => holding(lua, out.len(), || function.call(MultiValue::from_vec(values)))?,
+        Value::Function(function) => holding(out.len(), || function.call(MultiValue::from_vec(values)))?,
         other => {
             let template = lua
                 .coerce_string(other.clone())?
@@ -150,13 +151,13 @@ fn replace(lua: &Lua, text: &[u8], found: &Match, replacement: &Value, out: &mut
 }
 
 fn expand(lua: &Lua, mut template: &[u8], whole: &[u8], values: &[Value], out: &mut Vec<u8>) -> Result<()> {
-    charge(lua, template.len())?;
+    charge(template.len())?;
     loop {
         check_buffer(lua, out.len())?;
         template = match template {
             [] => return Ok(()),
             [b'%', b'0', rest @ ..] => {
-                charge(lua, whole.len() / BYTES_PER_FUEL)?;
+                charge(whole.len() / BYTES_PER_FUEL)?;
                 out.extend_from_slice(whole);
                 rest
             }
@@ -186,6 +187,6 @@ fn append(lua: &Lua, value: Value, out: &mut Vec<u8>) -> Result<()> {
         .ok_or_else(|| failure(format_args!("invalid replacement value (a {kind})")))?
         .as_bytes();
     out.extend_from_slice(&text);
-    charge(lua, text.len() / BYTES_PER_FUEL)?;
+    charge(text.len() / BYTES_PER_FUEL)?;
     check_buffer(lua, out.len())
 }
