@@ -115,10 +115,19 @@ impl Backend {
             let earlier_writes = self.quiet_writes.wait_for(&mut operations.iter().map(|it| &it.key));
             earlier_writes.await;
         }
+        // The log orders a write behind the quiet writes that are under way. An answer from the applied state would overtake them.
+        let needs_trial = !is_read
+            && quiet_keys.is_empty()
+            && self.quiet_writes.is_empty()
+            && operations.iter().all(Operation::may_change_nothing);
         // Only now: a batch that was cut down to its reads would wait for itself.
         let _under_way = self.quiet_writes.begin(quiet_keys);
         let mut request = Request::Memcached(Batch { rights, quota_bytes: 0, operations });
         let link = self.link().await?;
+        if needs_trial && let Some(outcome) = link.try_as_read(&request).await {
+            self.note_used(outcome.used);
+            return Ok(outcome.memcached);
+        }
         let company = Company { is_anonymous: true, label };
         let receipt = if is_read { None } else { link.run_plain(&request, company).await };
         tracing.shared = receipt.as_ref().and_then(|receipt| receipt.answer().trace());

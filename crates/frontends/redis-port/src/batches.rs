@@ -64,7 +64,11 @@ pub(crate) async fn execute(
     }
     let mut request = Request::Batch(batch);
     let result = if mode == Mode::Log {
-        link.run_write(&mut request, company_of(session)).await
+        let tried = if session.pipeline.needs_trial() { link.try_as_read(&request).await } else { None };
+        match tried {
+            Some(outcome) => Ok(outcome),
+            None => link.run_write(&mut request, company_of(session)).await,
+        }
     } else {
         link.run(&mut request, mode).await
     };

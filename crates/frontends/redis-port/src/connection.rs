@@ -280,7 +280,7 @@ impl<'a> Connection<'a> {
 
     /// Proposes the pipeline once if its writes are plain, together with those of other connections if there are any.
     async fn run_plain(&mut self, shard: usize) -> Result<Option<Receipt>, Gone> {
-        if self.session.pipeline.is_sealed {
+        if self.session.pipeline.is_sealed || self.session.pipeline.needs_trial() {
             return Ok(None);
         }
         let watch = self.driver.watch(bytes_each(&self.session), can_be_abandoned(&self.session));

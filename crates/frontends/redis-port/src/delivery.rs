@@ -72,7 +72,7 @@ pub(crate) async fn flush(session: &mut Session) {
     session.pipeline.clear();
 }
 
-/// Runs a pipeline of reads and writes its replies, without waiting. Returns `false` if it needs [`flush`] instead.
+/// Runs a pipeline that changes nothing and writes its replies, without waiting. Returns `false` if it needs [`flush`] instead.
 pub(crate) fn flush_locally(session: &mut Session) -> bool {
     let Some(outcome) = local_reads::run_pipeline(session) else { return false };
     deliver(session, session.pipeline.shard.unwrap_or(0), outcome, None);

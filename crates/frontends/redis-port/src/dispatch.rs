@@ -235,6 +235,7 @@ fn enqueue(session: &mut Session, Admitted { spec, slot }: Admitted, args: &[&[u
     session.hub.feed_monitors(&session.client, session.db, args);
     session.pipeline.shard = Some(shard_of(session, slot).unwrap_or(0));
     session.pipeline.commands.push(args);
+    session.pipeline.is_known_to_write |= spec.always_needs_log(args);
     // A subscription's confirmation is a push, which `CLIENT REPLY` does not withhold.
     let is_muted = session.is_muted && (session.has_dropped_write || !is_subscription(spec));
     session.pipeline.add_step(Step { spec, is_muted, bytes: session.last_command.bytes });

@@ -1,7 +1,7 @@
 //! Answers reads in a plain call, if this member's replica can do so now. Whatever has to wait is left to `delivery`.
 
 use redis_machine::{DirectRead, Outcome, Request, Route, Spec, flag};
-use redis_store::Mode;
+use redis_store::{Mode, Trial};
 use sim_hooks::reached;
 
 use crate::meter::Call;
@@ -53,22 +53,34 @@ pub(crate) fn answer_alone(session: &mut Session, spec: &'static Spec, shard: us
     true
 }
 
-/// Runs a pipeline of reads. As a batch, its keys are fetched from memory together.
+/// Runs a pipeline that changes nothing. As a batch, its keys are fetched from memory together.
 pub(crate) fn run_pipeline(session: &mut Session) -> Option<Outcome> {
     let pipeline = &session.pipeline;
+    let may_write = pipeline.mode() == Mode::Log;
     // A single read that is left over has mostly been tried.
-    if pipeline.mode() == Mode::Log
-        || pipeline.steps.len() < 2
-        || pipeline.is_sealed
-        || pipeline.has_read_only_script()
-    {
+    let is_single_read = matches!(pipeline.steps[..], [step] if step.spec.route() == Route::Read);
+    // A read that seals a pipeline may have to wait. A write that changes nothing never does.
+    if pipeline.is_known_to_write || (pipeline.is_sealed && !may_write) || is_single_read {
         return None;
     }
     let shard = session.pipeline.shard.unwrap_or(0);
     let seed = session.next_seed();
     let commands = std::mem::take(&mut session.pipeline.commands);
     let request = Request::Batch(session.batch(shard, commands));
-    let outcome = session.shards.link(shard).read_local(session.round, |state| state.batch(&request, seed));
+    let link = session.shards.link(shard);
+    let outcome = if may_write {
+        match link.try_local(session.round, &request, seed) {
+            Trial::Answered(outcome) => Some(outcome),
+            Trial::Writes => {
+                session.pipeline.is_known_to_write = true;
+                None
+            }
+            Trial::Undecided => None,
+        }
+    } else {
+        link.read_local(session.round, |state| state.batch(&request, seed))
+    };
+    reached!("a Redis write that changes nothing is answered in a plain call", if may_write && outcome.is_some());
     if let Request::Batch(batch) = request {
         session.pipeline.commands = batch.commands;
     }

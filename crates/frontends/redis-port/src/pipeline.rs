@@ -43,7 +43,10 @@ pub(crate) struct Pipeline {
     /// The last step is a subscription.
     pub(crate) has_subscriptions: bool,
     has_read_only_script: bool,
+    /// By the names of its commands. It may still turn out to change nothing.
     needs_log: bool,
+    /// It is known to write, so it is not tried as a read.
+    pub(crate) is_known_to_write: bool,
     /// After `CLIENT REPLY OFF` or `SKIP`.
     has_muted_write: bool,
     /// Whether anything is read that a write could have changed, as opposed to `PING`.
@@ -116,8 +119,9 @@ impl Pipeline {
         }
     }
 
-    pub(crate) fn has_read_only_script(&self) -> bool {
-        self.has_read_only_script
+    /// Whether it may write, and is still to be tried as a read.
+    pub(crate) fn needs_trial(&self) -> bool {
+        self.needs_log && !self.is_known_to_write
     }
 
     /// Whether it must run even if its client has closed the connection: that client cannot give up on a reply that it did not ask for.

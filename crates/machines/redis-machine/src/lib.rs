@@ -4,6 +4,7 @@
 //!   Request::Batch ──log──▶ Machine ──▶ batch ──▶ execute ──▶ commands ──▶ Context ──▶ store
 //!                              └──▶ Outcome (encoded replies), and Events for subscribers and blocked clients
 //!   a batch of reads ─────▶ Reader ─────────────────────────▶ commands ──▶ View ─────▶ store
+//!   writes that change nothing ──▶ Reader ──▶ trial ─────────────────────▶ View
 //! ```
 //!
 //! Commands execute on every replica. **Invariant:** the result depends on the log alone. Time is the entry's, randomness comes from
@@ -37,6 +38,7 @@ mod glob;
 mod growth;
 mod legacy;
 pub mod limits;
+mod local_notes;
 mod long_script;
 mod lua;
 mod machine;
@@ -61,6 +63,7 @@ mod spec;
 mod state;
 mod store;
 mod timers;
+mod trial;
 mod unsharing;
 mod usage;
 mod view;

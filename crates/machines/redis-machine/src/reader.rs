@@ -1,5 +1,6 @@
 //! Reads the state from any thread, without the log.
 
+mod batch;
 pub(crate) mod cost;
 pub(crate) mod direct;
 mod gets;
@@ -13,26 +14,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::task::{Context, Poll, Waker};
 
-use types::Rng;
 use types::sync::{IgnorePoison, lock};
 
-use self::cost::scanned_bytes;
-use self::scripts::{Interpreter, read_only_callable};
 use crate::blocking::next_deadline_ms;
-use crate::commands::table_of;
 use crate::error::Result;
 use crate::limits::DATABASES;
-use crate::number::Notation;
-use crate::output::Output;
 use crate::rdb::Export;
 use crate::replication::Backlog;
-use crate::request::{Batch, ClientId, Commands, DbKey, Origin, Outcome};
+use crate::request::{ClientId, Commands, DbKey, Origin, Outcome};
 use crate::reshard::{SourceKeys, Step, seed_steps};
 use crate::settings::{Policy, Settings};
-use crate::spec::{Handler, Spec, flag};
+use crate::spec::{Spec, flag};
 use crate::state::{Counters, State};
-use crate::store::PREFETCH_MAX;
-use crate::view::{Caller, View};
+use crate::view::View;
 use crate::{memcached, usage};
 
 /// A handle on a machine's state.
@@ -49,7 +43,6 @@ struct Shared {
     buffered_part_bytes: AtomicU64,
     changes: AtomicU64,
     sequence: AtomicU64,
-    has_flagged_programs: AtomicBool,
     is_cache: AtomicBool,
     maxmemory: AtomicU64,
     backlog: Backlog,
@@ -113,11 +106,6 @@ impl Reader {
         self.0.maxmemory.load(Ordering::Relaxed)
     }
 
-    /// False if only commands that end in `_RO` call read-only scripts. It does not wait.
-    pub fn has_flagged_programs(&self) -> bool {
-        self.0.has_flagged_programs.load(Ordering::Relaxed)
-    }
-
     /// The [`Outcome::sequence`] of the last request that was applied. It stands still while the state is locked.
     pub fn sequence(&self) -> u64 {
         self.0.sequence.load(Ordering::Relaxed)
@@ -133,7 +121,6 @@ impl Reader {
     }
 
     pub(crate) fn publish_used_memory(&self, state: &State) {
-        self.0.has_flagged_programs.store(state.has_flagged_programs(), Ordering::Relaxed);
         self.0.is_cache.store(state.is_cache(), Ordering::Relaxed);
         self.0.maxmemory.store(state.settings.memory_max, Ordering::Relaxed);
         self.0.changes.store(state.counters.changes, Ordering::Relaxed);
@@ -221,101 +208,7 @@ pub struct Statistics {
 }
 
 impl StateGuard<'_> {
-    /// Runs a batch of reads at the local time `now_ms`. Returns `None` if it must go through the log: because a command writes or
-    /// would block, or a key has expired by the local clock but not by the log's.
-    pub fn read(&self, batch: &Batch, now_ms: i64, seed: u64) -> Option<Outcome> {
-        let refuse = || crate::Error::REPLY_TOO_LONG;
-        self.read_within(
-            batch,
-            now_ms,
-            seed,
-            ReadLimit { reply_bytes: usize::MAX, scanned_bytes: None, refuse },
-            None,
-        )?
-        .ok()
-    }
-
-    /// As [`read`](Self::read), under a limit. With an `interpreter`, read-only scripts count as reads. One that reaches its own limits is
-    /// [`TooLong`].
-    pub fn read_within(
-        &self,
-        batch: &Batch,
-        now_ms: i64,
-        seed: u64,
-        mut limit: ReadLimit,
-        mut interpreter: Option<&mut Interpreter>,
-    ) -> Option<std::result::Result<Outcome, TooLong>> {
-        let state = &*self.0;
-        // Only the log knows whether the answer is still `BUSY`.
-        let is_busy = self.hold().is_some_and(|hold| hold.busy_ms <= now_ms);
-        if usize::from(batch.db) >= DATABASES || is_busy || state.lacks_keys {
-            return None;
-        }
-        let caller = Caller::of_batch(batch, Rng::new(seed));
-        let view = View { state, caller: &caller, now_ms: now_ms.max(state.now_ms) };
-        let (mut outcome, mut out) = (
-            Outcome { ends: Vec::with_capacity(batch.commands.likely_steps()), ..Outcome::default() },
-            Output::within(batch.is_resp3, limit.reply_bytes),
-        );
-        out.notation = Notation::of(state.version());
-        out.bytes.reserve(batch.commands.size());
-        let (mut cursor, mut args) = (batch.commands.cursor(), Vec::new());
-        gets::read_gets(view, &mut cursor, limit.reply_bytes, &mut out, &mut outcome.ends);
-        view.database().prefetch(cursor.likely_keys());
-        while cursor.read(&mut args) {
-            let spec = table_of(state.version()).resolve(&args).ok()?;
-            let callable = match spec.handler {
-                Handler::Read(_) => None,
-                _ => Some(interpreter.as_ref().and_then(|_| read_only_callable(view, spec, &args))?),
-            };
-            if let Err(refusal) = state.check_routing(batch.shard, spec, &args) {
-                outcome.refusal = Some(refusal);
-                break;
-            }
-            if let Some(left) = &mut limit.scanned_bytes {
-                let Some(rest) = left.checked_sub(scanned_bytes(view, spec, &args)) else {
-                    return Some(Err(TooLong));
-                };
-                *left = rest;
-            }
-            let start = out.bytes.len();
-            out.reply(|out| {
-                caller.rights.map_or(Ok(()), |rights| spec.authorise(rights, &args))?;
-                match (spec.handler, callable.as_ref().zip(interpreter.as_deref_mut())) {
-                    (Handler::Read(run), _) => run(view, &args, out),
-                    (_, Some((callable, interpreter))) => {
-                        interpreter.run(view, callable, &args, out, &mut outcome.used)
-                    }
-                    (_, None) => unreachable!("any other command has ended the batch"),
-                }
-            });
-            if interpreter.as_deref_mut().is_some_and(|it| std::mem::take(&mut it.was_cut_short)) {
-                return Some(Err(TooLong));
-            }
-            if std::mem::take(&mut out.is_cut) {
-                if limit.scanned_bytes.is_some() {
-                    return Some(Err(TooLong));
-                }
-                out.bytes.truncate(start);
-                out.error(&(limit.refuse)());
-            }
-            outcome.ends.push(out.bytes.len());
-            note_used_keys(view, spec, &args, &mut outcome.used);
-            if outcome.ends.len().is_multiple_of(PREFETCH_MAX) {
-                view.database().prefetch(cursor.likely_keys());
-            }
-        }
-        let (hits, misses) = (caller.hits.get(), caller.misses.get());
-        let must_publish_miss = misses > 0 && state.settings.event_classes.contains('m');
-        if caller.needs_log.get() || caller.blocked.take().is_some() || must_publish_miss {
-            return None;
-        }
-        let subscriptions = state.clients.subscription_counts(batch.client);
-        outcome.script_reads = caller.script_reads.take();
-        Some(Ok(Outcome { replies: out.bytes, db: batch.db, subscriptions, hits, misses, ..outcome }))
-    }
-
-    /// Like [`read`](Self::read), for memcached's operations.
+    /// Like [`read`](Self::read), for memcached's operations. A write counts as a read if its condition fails.
     pub fn read_memcached(&self, batch: &memcached::Batch, now_ms: i64) -> Option<Outcome> {
         let (memcached, used) = memcached::read_batch(&self.whole()?.0, batch, now_ms)?;
         Some(Outcome { memcached, used, ..Outcome::default() })
@@ -465,7 +358,7 @@ mod tests {
         let mut applier = state_machine::Applier::new(crate::Machine::default(), Default::default());
         let reader = applier.machine().as_reader().clone();
         let mut checkpoint = applier.checkpoint().unwrap().with_chunk_bytes(1);
-        let mut get = Batch::default();
+        let mut get = crate::Batch::default();
         get.commands.push(&["get", "key"].map(str::as_bytes));
         for is_whole in [true, false] {
             let restored = applier.restore(&mut |index: u64| {

@@ -18,8 +18,6 @@ pub(crate) struct Scripts {
     evictable: Arc<BTreeMap<String, u64>>,
     evictable_size: u64,
     uses: u64,
-    /// Whether any script so far may have declared `no-writes`. Not replicated.
-    pub(crate) has_flagged: bool,
 }
 
 impl Scripts {
@@ -38,7 +36,6 @@ impl Scripts {
     pub(crate) fn insert(&mut self, sha: &str, body: &[u8]) {
         if self.bodies.insert(Name::new(sha.as_bytes()), Blob::new(body)).is_none() {
             self.size += self.size_of(sha);
-            self.has_flagged |= body.starts_with(b"#!");
         }
     }
 
@@ -64,6 +61,13 @@ impl Scripts {
             self.uses += 1;
             *last_use = self.uses;
         }
+    }
+
+    /// Whether a script is halfway to being evicted. Its next use must then be logged, since a run beside the log does not count as a use.
+    pub(crate) fn needs_logged_use(&self, sha: &str) -> bool {
+        const HALF: usize = EVICTABLE_MAX / 2;
+        self.evictable.len() > HALF
+            && self.evictable.get(sha).is_some_and(|last_use| self.uses - last_use > HALF as u64)
     }
 
     /// Evicts the least recently used script if the evictable ones take more than `size`. Returns whether it did.

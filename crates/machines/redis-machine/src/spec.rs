@@ -6,6 +6,7 @@ use crate::error::{Error, Result, excerpt};
 use crate::number::parse_i64;
 use crate::output::Output;
 use crate::rights::{Access, Rights};
+use crate::trial::TrialFn;
 use crate::view::View;
 
 /// The bits of [`Spec::has`].
@@ -97,7 +98,7 @@ pub(crate) enum Handler {
 pub enum Route {
     /// On any replica that is up to date.
     Read,
-    /// In the log.
+    /// In the log, unless it turns out to change nothing.
     Log,
     /// In the front-end: it concerns the connection or the server.
     FrontEnd,
@@ -118,11 +119,12 @@ pub struct Spec {
     pub index: usize,
     flags: u16,
     pub(crate) handler: Handler,
+    pub(crate) trial: Option<TrialFn>,
 }
 
 impl Spec {
     const fn new(name: &'static str, arity: i32, keys: Keys, flags: u16, handler: Handler) -> Spec {
-        Spec { name, arity, keys, group: "", index: 0, flags, handler }
+        Spec { name, arity, keys, group: "", index: 0, flags, handler, trial: None }
     }
 
     pub(crate) const fn read(name: &'static str, arity: i32, keys: Keys, flags: u16, run: ReadFn) -> Spec {
@@ -131,6 +133,11 @@ impl Spec {
 
     pub(crate) const fn write(name: &'static str, arity: i32, keys: Keys, flags: u16, run: WriteFn) -> Spec {
         Spec::new(name, arity, keys, flags | flag::WRITE, Handler::Logged(run))
+    }
+
+    /// Lets a write be answered like a read whenever `trial` finds that it would change nothing.
+    pub(crate) const fn tried_by(self, trial: TrialFn) -> Spec {
+        Spec { trial: Some(trial), ..self }
     }
 
     /// Reads replicated state other than keys.

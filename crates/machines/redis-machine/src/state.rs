@@ -10,6 +10,7 @@ use crate::clients::Clients;
 use crate::error::{self, Error};
 use crate::limits::parts::Uploads;
 use crate::limits::{CLIENT_BYTES_MAX, QUOTA_MARGIN_MIN};
+use crate::local_notes::LocalNotes;
 use crate::long_script::Hold;
 use crate::request::{ClientId, Refusal};
 use crate::reshard::{MemoryShare, Ownership};
@@ -56,6 +57,7 @@ pub(crate) struct State {
     version: Option<Version>,
     /// Not replicated.
     pub(crate) counters: Counters,
+    pub(crate) notes: Arc<LocalNotes>,
     /// The keys were dropped for a checkpoint. Readers see this only if that could not be loaded, which stops the replica.
     pub(crate) lacks_keys: bool,
     /// Counts its clones.
@@ -188,11 +190,6 @@ impl State {
                 "the imported data takes {used} bytes in a shard for which 'maxmemory' allows {limit}"
             ),
         ))
-    }
-
-    /// Whether any script or function may have declared `no-writes`.
-    pub(crate) fn has_flagged_programs(&self) -> bool {
-        self.scripts.has_flagged || !self.libraries.is_empty()
     }
 
     pub(crate) fn is_over_quota(&self) -> bool {

@@ -26,6 +26,8 @@ pub(crate) struct Caller<'a> {
     /// Inside a transaction or script, which never blocks and evicts nothing.
     pub(crate) is_nested: bool,
     pub(crate) is_in_script: bool,
+    /// The reply need not be the same on every replica, so it may use the `LocalNotes`.
+    pub(crate) is_beside_log: bool,
     /// Whether memory could be used before the current command or transaction began. Redis judges all of it by that.
     pub(crate) room: Result,
     /// Set while a blocked command runs again: the only key that it may use.
@@ -50,6 +52,7 @@ impl<'a> Caller<'a> {
             shard: None,
             is_nested: false,
             is_in_script: false,
+            is_beside_log: false,
             room: Ok(()),
             ready_key: None,
             rng: RefCell::new(rng),

@@ -13,7 +13,7 @@ use types::{Time, planted};
 
 use crate::clients::{Access, CloseReason, Link, Move, Output, Status};
 use crate::command::{Batch, Command, Connect};
-use crate::data::{Credentials, Nodes, Rights};
+use crate::data::{Credentials, Nodes, Rights, certain_failure};
 use crate::long_read::{LongRead, is_long, may_be_long, reply_bytes};
 use crate::protocol::{
     ConnectRequest, Decoder, ErrorCode, Malformed, PING_XID, Password, Read, Request, Write, opcode,
@@ -104,6 +104,8 @@ enum Handshake {
 struct Queued {
     packet: Bytes,
     route: Route,
+    /// An [`Action::Sync`] has begun since this write came to the front of the queue.
+    is_synced: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -229,7 +231,7 @@ impl Connection {
         self.has_begun_work |= matches!(route, Route::Write | Route::Read | Route::Scan)
             && !matches!(request, Request::Read(Read::SetWatches(_)));
         self.queued_bytes += packet.len();
-        self.queue.push_back(Queued { packet: packet.clone(), route });
+        self.queue.push_back(Queued { packet: packet.clone(), route, is_synced: false });
         Ok(Some(request))
     }
 
@@ -406,10 +408,21 @@ impl Connection {
                 Route::Write | Route::Scan | Route::Sync if link.lacks_sasl() => {}
                 Route::Write | Route::Close if is_read_only => {}
                 Route::Write if has_rights => {
-                    let Some((xid, name)) = refused_write(&next.packet, self.quota_bytes) else {
+                    if let Some((xid, name)) = refused_write(&next.packet, self.quota_bytes) {
+                        link.reply(name, xid, shared.state.zxid, |_| Err(ErrorCode::QuotaExceeded));
+                        self.pop();
+                        continue;
+                    }
+                    let Some((xid, name, error)) = self.failing_write(nodes, &link.credentials) else {
                         return Some(self.batch(link, nodes));
                     };
-                    link.reply(name, xid, shared.state.zxid, |_| Err(ErrorCode::QuotaExceeded));
+                    // A write is linearizable even if it fails, so a state that may be stale gives only a forecast.
+                    let next = self.queue.front_mut()?;
+                    if !next.is_synced {
+                        next.is_synced = true;
+                        return Some(Action::Sync);
+                    }
+                    link.reply(name, xid, shared.state.zxid, |_| Err(error));
                     self.pop();
                     continue;
                 }
@@ -434,6 +447,23 @@ impl Connection {
             }
             self.answer_next(shared);
         }
+    }
+
+    /// The xid, name and error of the write at the front of the queue, if it would fail and change nothing.
+    fn failing_write(
+        &self,
+        nodes: &Nodes,
+        credentials: &Credentials,
+    ) -> Option<(i32, &'static str, ErrorCode)> {
+        // Several writes share one entry, which is quicker than a barrier for each.
+        if self.queue.iter().skip(1).any(|queued| matches!(queued.route, Route::Write | Route::Close)) {
+            return None;
+        }
+        let Ok((xid, Request::Write(write))) = Request::decode(&self.queue.front()?.packet) else {
+            return None;
+        };
+        let name = write.name();
+        Some((xid, name, certain_failure(nodes, credentials, write)?))
     }
 
     #[cfg(development)]

@@ -47,7 +47,7 @@ pub use feed::{Feed, FeedError, Resumption};
 pub use freeing::{FreeingCounts, freeing_counts};
 pub use history::note_flush;
 pub use layout::layout_of;
-pub use link::{Link, LocalState, Observer};
+pub use link::{Link, LocalState, Observer, Trial};
 pub use model::{MODEL, RedisModel};
 pub use remote::{ForwardedSessions, Leadership};
 pub use reply::{MalformedReply, Reply, ReplyDecoder};

@@ -1,8 +1,10 @@
 //! The bugs that the simulator can plant in this crate.
 
 sim_hooks::bugs! {
-    /// A read-only script runs beside the log without waiting for earlier writes
+    /// A script that only reads runs beside the log without waiting for earlier writes
     ScriptReadsOldState,
+    /// A pop of nothing, or another write that changes nothing, is answered by a replica that may be stale
+    EmptyPopReadsStaleReplica,
     /// With `--durability memory`, a reshard deletes keys whose copies are not synced, so a power cut loses keys of any age
     ReshardStepsAreNotSynced,
     /// Connections whose writes were merged all get the replies of the first one

@@ -7,7 +7,7 @@ use std::time::Duration;
 use budget::LongReads;
 use budget::memory::{Buffer, View, ViewOwner, buffer_bytes_max, refuse_buffer};
 use futures_util::future::BoxFuture;
-use redis_machine::{Batch, Error, Interpreter, Outcome, ReadLimit, TooLong};
+use redis_machine::{Batch, Error, Interpreter, Outcome, ReadLimit, StateGuard, TooLong};
 
 use crate::shard::{Mode, Shard, unix_ms};
 
@@ -23,6 +23,9 @@ const RESERVED_BYTES_MAX: usize = 512 << 20;
 
 /// How long a script may keep other long reads waiting, whatever the settings.
 const SCRIPT_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// The same for a script that may write. It bounds the time that is lost if the script does write in the end, or never ends.
+const TRIAL_TIME_MAX: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(crate) struct Reads {
@@ -45,61 +48,86 @@ impl Reads {
         Reads { long: LongReads::default(), seed: (unix_ms().unsigned_abs() << 20).into() }
     }
 
-    /// Whether a batch that was meant for the log turns out to call only scripts that declare `no-writes`, and reads.
-    pub(crate) async fn only_reads(shard: &Shard, batch: &Batch) -> bool {
-        shard.reader().has_flagged_programs()
-            && batch.commands.cursor().has_script()
-            && shard.inspect(|state| state.only_reads(batch)).await
-    }
-
-    /// `None` if the batch must go through the log.
+    /// `None` if the batch must go through the log. In [`Mode::Log`], a write that would change nothing counts as a read.
     pub(crate) async fn run(&self, shard: &Shard, batch: &Batch, mode: Mode) -> Option<Outcome> {
         let seed = self.seed.fetch_add(1, Ordering::Relaxed);
-        let quick = quick_limit();
-        let read = |state: &redis_machine::StateGuard<'_>| match state.read_within(
-            batch,
-            shard.read_time_ms(),
-            seed,
-            quick,
-            None,
-        ) {
-            None if batch.commands.cursor().has_script() => {
-                state.read_within(batch, shard.read_time_ms(), seed, quick, Some(&mut Interpreter::quick()))
-            }
+        let read = |state: &StateGuard<'_>| match read_quickly(state, batch, shard.read_time_ms(), seed, mode)
+        {
             Some(Err(TooLong)) if mode == Mode::ReadByReference => {
-                Some(state.read_by_reference(batch, shard.read_time_ms(), seed, quick).ok_or(TooLong))
+                Some(state.read_by_reference(batch, shard.read_time_ms(), seed, quick_limit()).ok_or(TooLong))
             }
             outcome => outcome,
         };
         match shard.inspect(read).await? {
             Ok(outcome) => Some(outcome),
-            Err(TooLong) => self.run_long(shard, batch.clone(), seed).await,
+            Err(TooLong) => self.run_long(shard, batch.clone(), seed, mode).await,
         }
     }
 
     /// A script that outlasts `busy-reply-threshold` is stopped, and goes through the log, where `SCRIPT KILL` on any member can end it.
-    fn run_long<'a>(&'a self, shard: &'a Shard, batch: Batch, seed: u64) -> BoxFuture<'a, Option<Outcome>> {
+    fn run_long<'a>(
+        &'a self,
+        shard: &'a Shard,
+        batch: Batch,
+        seed: u64,
+        mode: Mode,
+    ) -> BoxFuture<'a, Option<Outcome>> {
         sim_hooks::reached!("a long read runs on a copy of the state");
         Box::pin(async move {
             let (reader, stop, has_script) =
                 (shard.reader().clone(), StopFlag(Arc::default()), batch.commands.cursor().has_script());
             let (mut interpreter, now_ms) = (Interpreter::until(stop.0.clone()), shard.read_time_ms());
+            let time_max = shard.inspect(|state| script_time_max(state, &batch)).await;
             let churn = shard.node().churn();
             let read = move || {
                 let _counted = View::open(ViewOwner::Read, &[churn], ());
                 let limit = ReadLimit { reply_bytes: buffer_bytes_max(), scanned_bytes: None, refuse };
                 let (reserved, copy) =
                     (Buffer::of(limit.reply_bytes.min(RESERVED_BYTES_MAX)), reader.detached());
-                let outcome = copy.lock().read_within(&batch, now_ms, seed, limit, Some(&mut interpreter));
+                let outcome =
+                    read_in_mode(&copy.lock(), &batch, now_ms, seed, limit, Some(&mut interpreter), mode);
                 (outcome, reserved)
             };
             if !has_script {
                 return self.long.run(read).await.0?.ok();
             }
-            let threshold_ms = shard.inspect(|state| state.settings().number("busy-reply-threshold")).await;
-            let limit = Duration::from_millis(threshold_ms.unsigned_abs()).min(SCRIPT_TIME_MAX);
-            tokio::time::timeout(limit, self.long.run(read)).await.ok()?.0?.ok()
+            tokio::time::timeout(time_max, self.long.run(read)).await.ok()?.0?.ok()
         })
+    }
+}
+
+/// How long the scripts of a batch may run on a copy.
+fn script_time_max(state: &StateGuard<'_>, batch: &Batch) -> Duration {
+    let threshold = Duration::from_millis(state.settings().number("busy-reply-threshold").unsigned_abs());
+    threshold.min(if state.has_script_that_may_write(batch) { TRIAL_TIME_MAX } else { SCRIPT_TIME_MAX })
+}
+
+/// Runs a batch within the [`quick_limit`].
+#[inline]
+pub(crate) fn read_quickly(
+    state: &StateGuard<'_>,
+    batch: &Batch,
+    now_ms: i64,
+    seed: u64,
+    mode: Mode,
+) -> Option<Result<Outcome, TooLong>> {
+    read_in_mode(state, batch, now_ms, seed, quick_limit(), Some(&mut Interpreter::quick()), mode)
+}
+
+#[inline]
+fn read_in_mode(
+    state: &StateGuard<'_>,
+    batch: &Batch,
+    now_ms: i64,
+    seed: u64,
+    limit: ReadLimit,
+    interpreter: Option<&mut Interpreter>,
+    mode: Mode,
+) -> Option<Result<Outcome, TooLong>> {
+    if mode == Mode::Log {
+        state.try_within(batch, now_ms, seed, limit, interpreter)
+    } else {
+        state.read_within(batch, now_ms, seed, limit, interpreter)
     }
 }
 

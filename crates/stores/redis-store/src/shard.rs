@@ -6,6 +6,7 @@ mod mirror;
 pub(crate) mod publish;
 mod quota;
 pub(crate) mod traffic;
+pub(crate) mod trial;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -220,10 +221,6 @@ impl Shard {
     /// Runs a request, with this shard's quota filled in. It has been applied here when this returns.
     pub(crate) async fn run(&self, request: &mut Request, mode: Mode) -> Result<Outcome, RunError> {
         traffic::record(&self.node().metrics().traffic, request);
-        let mode = match request {
-            Request::Batch(batch) if mode == Mode::Log && Reads::only_reads(self, batch).await => Mode::Read,
-            _ => mode,
-        };
         if mode != Mode::Log {
             planted!(ScriptReadsOldState => let mode = if long_script::has_script(request) { Mode::Unordered } else { mode });
             if mode != Mode::Unordered && !self.node().is_read_local() {

@@ -44,7 +44,7 @@ pub const SERVICES: &[Service] = &[
         name: "Redis",
         readme: ["[Redis](docs/services/redis.md), with Lua, streams, Sentinel and Cluster", "In memory; no modules"],
         comparisons: &["redis/generated"],
-        workloads: &["jobs", "placed-jobs", "abandoned-writes"],
+        workloads: &["jobs", "placed-jobs", "abandoned-writes", "polls"],
         crates: "redis-",
         clients: &["redis-py", "ioredis", "ioredis, with settings", "node-redis", "RQ", "redis-py, a renewed lock", "`CLIENT REPLY OFF`"],
         limits: &["limits/redis"],

@@ -9,6 +9,8 @@ use crate::output::Output;
 use crate::spec::flag::FAST;
 use crate::spec::{Keys, Spec};
 use crate::store::Blob;
+use crate::trial::NoChange;
+use crate::view::View;
 
 pub(super) const CURRENT: &[Spec] = &[
     Spec::read("digest", 2, Keys::ONE, 0, |view, args, out| {
@@ -19,8 +21,9 @@ pub(super) const CURRENT: &[Spec] = &[
         let is_equal = holds("ifeq", args[2], cx.get(args[1])?)?;
         out.flag(is_equal && cx.delete(args[1]));
         Ok(())
-    }),
-    Spec::write("delex", -2, Keys::ONE, 0, delex),
+    })
+    .tried_by(|view, args| try_delete_if(view, args[1], "ifeq", args[2])),
+    Spec::write("delex", -2, Keys::ONE, 0, delex).tried_by(try_delex),
 ];
 
 fn digest(value: &[u8]) -> String {
@@ -37,6 +40,20 @@ pub(super) fn holds(condition: &str, operand: &[u8], value: Option<&Blob>) -> Re
         _ => return Err(Error::new("Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")),
     };
     Ok(is_equal == condition.ends_with("eq"))
+}
+
+fn try_delete_if<'a>(view: View<'a>, key: &[u8], condition: &str, operand: &[u8]) -> Option<NoChange<'a>> {
+    let value = view.get(key).ok()?;
+    let applies = holds(condition, operand, value).ok()?;
+    NoChange::Zero.when(!applies || value.is_none())
+}
+
+fn try_delex<'a>(view: View<'a>, args: &[&[u8]]) -> Option<NoChange<'a>> {
+    match args[2..] {
+        [] => NoChange::Zero.if_missing(view, &args[1..]),
+        [condition, operand] => try_delete_if(view, args[1], Keyword::new(condition).as_str(), operand),
+        _ => None,
+    }
 }
 
 fn delex(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {

@@ -10,13 +10,15 @@ use crate::output::Output;
 use crate::spec::flag::{BLIND, FAST, GROWS};
 use crate::spec::{Keys, Spec};
 use crate::store::{Element, Field, Hash, LiveFields};
+use crate::trial::NoChange;
 use crate::view::View;
 
 pub(super) const COMMANDS: &[Spec] = &[
     Spec::write("hset", -4, Keys::ONE, GROWS | BLIND | FAST, hset),
     Spec::write("hmset", -4, Keys::ONE, GROWS | BLIND | FAST, hmset),
-    Spec::write("hsetnx", 4, Keys::ONE, GROWS | BLIND | FAST, hsetnx),
-    Spec::write("hdel", -3, Keys::ONE, BLIND | FAST, hdel),
+    Spec::write("hsetnx", 4, Keys::ONE, GROWS | BLIND | FAST, hsetnx)
+        .tried_by(|view, args| NoChange::Zero.when(field(view, args).ok()?.is_some())),
+    Spec::write("hdel", -3, Keys::ONE, BLIND | FAST, hdel).tried_by(try_hdel),
     Spec::write("hincrby", 4, Keys::ONE, GROWS | FAST, hincrby),
     Spec::write("hincrbyfloat", 4, Keys::ONE, GROWS | FAST, hincrbyfloat),
     Spec::read("hget", 3, Keys::ONE, FAST, hget),
@@ -69,6 +71,11 @@ fn hdel(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     }
     out.count(removed);
     Ok(())
+}
+
+fn try_hdel<'a>(view: View<'a>, args: &[&[u8]]) -> Option<NoChange<'a>> {
+    let Some(hash) = view.hash(args[1]).ok()? else { return Some(NoChange::Zero) };
+    NoChange::Zero.when(args[2..].iter().all(|field| hash.get(field).is_none()))
 }
 
 fn hincrby(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {

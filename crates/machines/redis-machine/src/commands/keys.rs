@@ -10,11 +10,12 @@ use crate::output::Output;
 use crate::spec::flag::{ALL_KEYS, BLIND, FAST, GROWS, MAY_GROW, NO_TOUCH, READ};
 use crate::spec::{Keys, Spec};
 use crate::store::{Entry, PREFETCH_MAX};
+use crate::trial::NoChange;
 use crate::view::View;
 
 pub(super) const COMMANDS: &[Spec] = &[
-    Spec::write("del", -2, Keys::ALL, BLIND, del),
-    Spec::write("unlink", -2, Keys::ALL, BLIND | FAST, del),
+    Spec::write("del", -2, Keys::ALL, BLIND, del).tried_by(try_del),
+    Spec::write("unlink", -2, Keys::ALL, BLIND | FAST, del).tried_by(try_del),
     Spec::read("exists", -2, Keys::ALL, FAST | NO_TOUCH, exists),
     Spec::logged("touch", -2, Keys::ALL, READ | FAST, touch),
     Spec::read("type", 2, Keys::ONE, FAST | NO_TOUCH, type_of),
@@ -27,13 +28,17 @@ pub(super) const COMMANDS: &[Spec] = &[
     Spec::read("randomkey", 1, Keys::None, ALL_KEYS, randomkey),
     Spec::write("expire", -3, Keys::ONE, BLIND | FAST, |cx, args, out| {
         expire(cx, args, out, 1000, cx.now_ms())
-    }),
+    })
+    .tried_by(|view, args| try_expire(view, args, 1000, view.now_ms)),
     Spec::write("pexpire", -3, Keys::ONE, BLIND | FAST, |cx, args, out| {
         expire(cx, args, out, 1, cx.now_ms())
-    }),
-    Spec::write("expireat", -3, Keys::ONE, BLIND | FAST, |cx, args, out| expire(cx, args, out, 1000, 0)),
-    Spec::write("pexpireat", -3, Keys::ONE, BLIND | FAST, |cx, args, out| expire(cx, args, out, 1, 0)),
-    Spec::write("persist", 2, Keys::ONE, BLIND | FAST, persist),
+    })
+    .tried_by(|view, args| try_expire(view, args, 1, view.now_ms)),
+    Spec::write("expireat", -3, Keys::ONE, BLIND | FAST, |cx, args, out| expire(cx, args, out, 1000, 0))
+        .tried_by(|view, args| try_expire(view, args, 1000, 0)),
+    Spec::write("pexpireat", -3, Keys::ONE, BLIND | FAST, |cx, args, out| expire(cx, args, out, 1, 0))
+        .tried_by(|view, args| try_expire(view, args, 1, 0)),
+    Spec::write("persist", 2, Keys::ONE, BLIND | FAST, persist).tried_by(try_persist),
     Spec::read("ttl", 2, Keys::ONE, FAST | NO_TOUCH, |view, args, out| {
         ttl(view, args, out, 1000, view.now_ms)
     }),
@@ -52,6 +57,10 @@ fn del(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     }
     out.count(deleted);
     Ok(())
+}
+
+fn try_del<'a>(view: View<'a>, args: &[&[u8]]) -> Option<NoChange<'a>> {
+    NoChange::Zero.if_missing(view, &args[1..])
 }
 
 fn exists(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
@@ -225,12 +234,23 @@ impl Conditions {
     }
 }
 
-fn expire(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output, unit_ms: i64, base_ms: i64) -> Result {
+/// The options of the `EXPIRE` family, and the time that it names.
+fn parse_expire(args: &[&[u8]], unit_ms: i64, base_ms: i64) -> Result<(Conditions, i64)> {
     let conditions = Conditions::parse(&args[3..])?;
     let time_ms = integer(args[2])?.checked_mul(unit_ms).and_then(|ms| ms.checked_add(base_ms));
     let time_ms = time_ms.ok_or_else(|| {
         Error::new(format_args!("invalid expire time in '{}' command", excerpt(args[0]).to_lowercase()))
     })?;
+    Ok((conditions, time_ms))
+}
+
+fn try_expire<'a>(view: View<'a>, args: &[&[u8]], unit_ms: i64, base_ms: i64) -> Option<NoChange<'a>> {
+    let (conditions, time_ms) = parse_expire(args, unit_ms, base_ms).ok()?;
+    NoChange::Zero.when(view.entry(args[1]).is_none_or(|entry| !conditions.hold(entry.expires_ms(), time_ms)))
+}
+
+fn expire(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output, unit_ms: i64, base_ms: i64) -> Result {
+    let (conditions, time_ms) = parse_expire(args, unit_ms, base_ms)?;
     let applies = cx.entry(args[1]).is_some_and(|entry| conditions.hold(entry.expires_ms(), time_ms));
     if applies {
         cx.expire_at(args[1], time_ms);
@@ -242,6 +262,10 @@ fn expire(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output, unit_ms: i64, 
 fn persist(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     out.flag(cx.persist(args[1]));
     Ok(())
+}
+
+fn try_persist<'a>(view: View<'a>, args: &[&[u8]]) -> Option<NoChange<'a>> {
+    NoChange::Zero.when(view.entry(args[1]).and_then(Entry::expires_ms).is_none())
 }
 
 fn ttl(view: View<'_>, args: &[&[u8]], out: &mut Output, unit_ms: i64, base_ms: i64) -> Result {

@@ -1,6 +1,6 @@
 //! Lists.
 
-use super::pop::{MultiPop, first_existing, parse_end};
+use super::pop::{MultiPop, first_existing, parse_end, try_multi_pop};
 use crate::args::{Options, at_least, integer, non_negative, rank_range, timeout_ms};
 use crate::clients::Wait;
 use crate::context::{Class, Context};
@@ -12,6 +12,7 @@ use crate::spec::flag::{BLIND, BLOCKING, FAST, GROWS};
 use crate::spec::{Keys, Spec};
 use crate::store::End::{self, Back, Front};
 use crate::store::{Blob, List};
+use crate::trial::NoChange;
 use crate::view::View;
 
 const ENDS: [&str; 2] = ["left", "right"];
@@ -19,25 +20,29 @@ const ENDS: [&str; 2] = ["left", "right"];
 pub(super) const COMMANDS: &[Spec] = &[
     Spec::write("lpush", -3, Keys::ONE, GROWS | BLIND | FAST, |cx, args, out| push(cx, args, out, Front)),
     Spec::write("rpush", -3, Keys::ONE, GROWS | BLIND | FAST, |cx, args, out| push(cx, args, out, Back)),
-    Spec::write("lpushx", -3, Keys::ONE, GROWS | BLIND | FAST, |cx, args, out| pushx(cx, args, out, Front)),
-    Spec::write("rpushx", -3, Keys::ONE, GROWS | BLIND | FAST, |cx, args, out| pushx(cx, args, out, Back)),
-    Spec::write("lpop", -2, Keys::ONE, FAST, |cx, args, out| pop(cx, args, out, Front)),
-    Spec::write("rpop", -2, Keys::ONE, FAST, |cx, args, out| pop(cx, args, out, Back)),
+    Spec::write("lpushx", -3, Keys::ONE, GROWS | BLIND | FAST, |cx, args, out| pushx(cx, args, out, Front))
+        .tried_by(try_pushx),
+    Spec::write("rpushx", -3, Keys::ONE, GROWS | BLIND | FAST, |cx, args, out| pushx(cx, args, out, Back))
+        .tried_by(try_pushx),
+    Spec::write("lpop", -2, Keys::ONE, FAST, |cx, args, out| pop(cx, args, out, Front)).tried_by(try_pop),
+    Spec::write("rpop", -2, Keys::ONE, FAST, |cx, args, out| pop(cx, args, out, Back)).tried_by(try_pop),
     Spec::write("blpop", -3, Keys::Range(1, -2, 1), BLOCKING, |cx, args, out| {
         blocking_pop(cx, args, out, Front)
     }),
     Spec::write("brpop", -3, Keys::Range(1, -2, 1), BLOCKING, |cx, args, out| {
         blocking_pop(cx, args, out, Back)
     }),
-    Spec::write("lmpop", -4, Keys::Counted(1), 0, |cx, args, out| multi_pop(cx, args, out, false)),
+    Spec::write("lmpop", -4, Keys::Counted(1), 0, |cx, args, out| multi_pop(cx, args, out, false))
+        .tried_by(|view, args| try_multi_pop(view, args, ENDS)),
     Spec::write("blmpop", -5, Keys::Counted(2), BLOCKING, |cx, args, out| multi_pop(cx, args, out, true)),
     Spec::write("rpoplpush", 3, Keys::TWO, GROWS, |cx, args, out| {
         transfer(cx, args, out, [Back, Front], None)
-    }),
+    })
+    .tried_by(try_transfer),
     Spec::write("brpoplpush", 4, Keys::TWO, GROWS | BLOCKING, |cx, args, out| {
         transfer(cx, args, out, [Back, Front], Some(args[3]))
     }),
-    Spec::write("lmove", 5, Keys::TWO, GROWS, lmove),
+    Spec::write("lmove", 5, Keys::TWO, GROWS, lmove).tried_by(try_transfer),
     Spec::write("blmove", 6, Keys::TWO, GROWS | BLOCKING, lmove),
     Spec::read("llen", 2, Keys::ONE, FAST, llen),
     Spec::read("lindex", 3, Keys::ONE, 0, lindex),
@@ -45,8 +50,8 @@ pub(super) const COMMANDS: &[Spec] = &[
     Spec::read("lpos", -3, Keys::ONE, 0, lpos),
     Spec::write("lset", 4, Keys::ONE, GROWS | BLIND, lset),
     Spec::write("linsert", 5, Keys::ONE, GROWS, linsert),
-    Spec::write("lrem", 4, Keys::ONE, 0, lrem),
-    Spec::write("ltrim", 4, Keys::ONE, BLIND, ltrim),
+    Spec::write("lrem", 4, Keys::ONE, 0, lrem).tried_by(try_lrem),
+    Spec::write("ltrim", 4, Keys::ONE, BLIND, ltrim).tried_by(try_ltrim),
 ];
 
 /// Returns the list's new length.
@@ -89,6 +94,10 @@ fn pushx(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output, end: End) -> Re
     Ok(())
 }
 
+fn try_pushx<'a>(view: View<'a>, args: &[&[u8]]) -> Option<NoChange<'a>> {
+    NoChange::Zero.if_missing(view, &args[1..2])
+}
+
 fn pop(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output, end: End) -> Result {
     match args[2..] {
         [] => out.optional(take(cx, args[1], end, 1)?.and_then(|mut items| items.pop()).as_deref()),
@@ -99,6 +108,15 @@ fn pop(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output, end: End) -> Resu
         _ => return Err(Error::arity(&excerpt(args[0]).to_lowercase())),
     }
     Ok(())
+}
+
+fn try_pop<'a>(view: View<'a>, args: &[&[u8]]) -> Option<NoChange<'a>> {
+    let reply = match args[2..] {
+        [] => NoChange::Null,
+        [count] if non_negative(count).is_ok() => NoChange::NullArray,
+        _ => return None,
+    };
+    reply.if_missing(view, &args[1..2])
 }
 
 fn blocking_pop(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output, end: End) -> Result {
@@ -150,6 +168,13 @@ fn transfer(
     take(cx, source, from, 1)?;
     out.bulk(&item);
     Ok(())
+}
+
+fn try_transfer<'a>(view: View<'a>, args: &[&[u8]]) -> Option<NoChange<'a>> {
+    for end in &args[3..] {
+        parse_end(end, ENDS).ok()?;
+    }
+    NoChange::Null.if_missing(view, &args[1..2])
 }
 
 fn llen(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
@@ -279,6 +304,18 @@ fn lrem(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     }
     out.count(found.len());
     Ok(())
+}
+
+/// It does not search a list that exists, since the log would mostly search it again.
+fn try_lrem<'a>(view: View<'a>, args: &[&[u8]]) -> Option<NoChange<'a>> {
+    integer(args[2]).ok()?;
+    NoChange::Zero.if_missing(view, &args[1..2])
+}
+
+fn try_ltrim<'a>(view: View<'a>, args: &[&[u8]]) -> Option<NoChange<'a>> {
+    integer(args[2]).ok()?;
+    integer(args[3]).ok()?;
+    NoChange::Ok.if_missing(view, &args[1..2])
 }
 
 fn ltrim(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {

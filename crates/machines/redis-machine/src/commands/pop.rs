@@ -4,6 +4,8 @@ use crate::args::{Keyword, Options, at_least};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::store::{End, Kind};
+use crate::trial::NoChange;
+use crate::view::View;
 
 /// The arguments of `LMPOP` or `ZMPOP`, from the number of keys on.
 pub(super) struct MultiPop<'a> {
@@ -26,6 +28,16 @@ impl<'a> MultiPop<'a> {
         options.finish()?;
         Ok(MultiPop { keys, end, count })
     }
+}
+
+/// The trial of `LMPOP` and `ZMPOP`.
+pub(super) fn try_multi_pop<'a>(
+    view: View<'a>,
+    args: &[&[u8]],
+    end_names: [&str; 2],
+) -> Option<NoChange<'a>> {
+    let pop = MultiPop::parse(&args[1..], end_names).ok()?;
+    NoChange::NullArray.if_missing(view, pop.keys)
 }
 
 pub(super) fn parse_end(word: &[u8], [front, back]: [&str; 2]) -> Result<End> {

@@ -33,7 +33,7 @@ impl<'a> Program<'a> {
         self.is_read_only || self.has_flag("no-writes")
     }
 
-    pub(super) fn declares_writes(&self) -> bool {
+    pub(crate) fn declares_writes(&self) -> bool {
         self.flags.is_some() && !self.has_flag("no-writes")
     }
 
@@ -85,6 +85,9 @@ impl<'a> Callable<'a> {
         } else {
             sha1_hex(args[1])
         };
+        if state.scripts.needs_logged_use(&sha) {
+            return None;
+        }
         let (shebang, text) = split_shebang(state.scripts.get(sha.as_bytes())?);
         let flags = shebang.as_deref().map(parse_flags).transpose().ok()?.map(Cow::Owned);
         Some(Callable { sha: sha.into(), text, function: None, flags, is_read_only })

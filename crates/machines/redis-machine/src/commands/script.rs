@@ -10,12 +10,14 @@ use crate::error::{Error, Result, excerpt};
 use crate::execute::execute;
 use crate::legacy;
 use crate::limits::{SCRIPT_GROWTH_MAX, redis_version};
+use crate::local_notes::ScriptKey;
 use crate::long_script::{command_fuel, fuel_after};
 use crate::lua::{Entry, Host, HostReply, MEMORY_MAX, Source, Stop};
 use crate::output::Output;
 use crate::script_cache::Scripts;
 use crate::spec::flag::{ADMIN, ALL_SHARDS, GROWS, NO_SCRIPT, READ, WRITE};
-use crate::spec::{Keys, Spec};
+use crate::spec::{Keys, Route, Spec};
+use crate::trial;
 use crate::view::View;
 
 pub(super) const COMMANDS: &[Spec] = &[
@@ -135,10 +137,23 @@ pub(super) fn invoke(cx: &mut Context<'_>, program: Program<'_>, args: &[&[u8]],
     let (mut engine, db, was_nested) = (std::mem::take(cx.engine), cx.caller.db, cx.caller.is_nested);
     (cx.caller.is_nested, cx.caller.is_in_script) = (true, true);
     let memory_before = cx.state.used_memory();
-    let result = engine.run(
-        call,
-        &mut ScriptHost { may_write: !program.only_reads(), room, memory_before, bytes_sent: 0, cx },
-    );
+    let mut host = ScriptHost {
+        may_write: !program.only_reads(),
+        needs_log: false,
+        room,
+        memory_before,
+        bytes_sent: 0,
+        cx,
+    };
+    let result = engine.run(call, &mut host);
+    let needs_log = host.needs_log;
+    // A run that is too long for the log says nothing about the next one, unless it has written.
+    let is_long = cx.effects.script.is_recording() || matches!(result, Err(Stop::CutShort(_)));
+    if needs_log {
+        cx.state.notes.note_needed_log(ScriptKey::of(args));
+    } else if !is_long {
+        cx.state.notes.note_changed_nothing(ScriptKey::of(args));
+    }
     (*cx.engine, cx.caller.db, cx.caller.is_nested, cx.caller.is_in_script) = (engine, db, was_nested, false);
     match result {
         Ok(reply) => {
@@ -156,6 +171,8 @@ pub(super) fn invoke(cx: &mut Context<'_>, program: Program<'_>, args: &[&[u8]],
 struct ScriptHost<'a, 'b> {
     cx: &'a mut Context<'b>,
     may_write: bool,
+    /// It has called a command that could not have run beside the log.
+    needs_log: bool,
     /// An error if there was no room at the start, and nothing has been written. After a write the script must be allowed to finish.
     room: Result,
     memory_before: u64,
@@ -169,12 +186,16 @@ impl ScriptHost<'_, '_> {
         if spec.name == "info" || is_wait(spec) {
             self.cx.caller.rights.map_or(Ok(()), |rights| spec.authorise(rights, args))?;
             if is_wait(spec) {
+                self.needs_log = true;
                 return wait(spec, args, out);
             }
             out.text(&replicated_info(self.cx.view(), &args[1..]));
             return Ok(());
         }
         self.cx.caller.note_script_read(spec, args);
+        if !self.needs_log && spec.route() == Route::Log && spec.name != "select" {
+            self.needs_log = trial::attempt(self.cx.view(), spec, args).is_none();
+        }
         if spec.has(GROWS) {
             self.room.clone()?;
         }

@@ -9,13 +9,14 @@ use crate::output::Output;
 use crate::spec::flag::{BLIND, FAST, GROWS, MAY_GROW, STORE};
 use crate::spec::{Keys, Spec};
 use crate::store::{CHUNK_LEN_MAX, Element, Kind, Set, chunks};
+use crate::trial::NoChange;
 use crate::view::{Caller, View};
 
 pub(super) const COMMANDS: &[Spec] = &[
-    Spec::write("sadd", -3, Keys::ONE, GROWS | BLIND | FAST, sadd),
-    Spec::write("srem", -3, Keys::ONE, BLIND | FAST, srem),
+    Spec::write("sadd", -3, Keys::ONE, GROWS | BLIND | FAST, sadd).tried_by(try_sadd),
+    Spec::write("srem", -3, Keys::ONE, BLIND | FAST, srem).tried_by(try_srem),
     Spec::write("smove", 4, Keys::TWO, MAY_GROW | FAST, smove),
-    Spec::write("spop", -2, Keys::ONE, FAST, spop),
+    Spec::write("spop", -2, Keys::ONE, FAST, spop).tried_by(try_spop),
     Spec::read("scard", 2, Keys::ONE, FAST, scard),
     Spec::read("sismember", 3, Keys::ONE, FAST, sismember),
     Spec::read("smismember", -3, Keys::ONE, FAST, smismember),
@@ -64,6 +65,16 @@ fn srem(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     Ok(())
 }
 
+fn try_sadd<'a>(view: View<'a>, args: &[&[u8]]) -> Option<NoChange<'a>> {
+    let set = view.get::<Set>(args[1]).ok()??;
+    NoChange::Zero.when(args[2..].iter().all(|member| set.contains(member)))
+}
+
+fn try_srem<'a>(view: View<'a>, args: &[&[u8]]) -> Option<NoChange<'a>> {
+    let Some(set) = view.get::<Set>(args[1]).ok()? else { return Some(NoChange::Zero) };
+    NoChange::Zero.when(!args[2..].iter().any(|member| set.contains(member)))
+}
+
 fn smove(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     let (source, destination) = (args[1], args[2]);
     let mut is_member = false;
@@ -100,6 +111,15 @@ fn spop(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
         None => out.optional(members.first().map(|member| &**member)),
     }
     Ok(())
+}
+
+fn try_spop<'a>(view: View<'a>, args: &[&[u8]]) -> Option<NoChange<'a>> {
+    let reply = match args[2..] {
+        [] => NoChange::Null,
+        [count] if non_negative(count).is_ok() => NoChange::EmptySet,
+        _ => return None,
+    };
+    reply.if_missing(view, &args[1..2])
 }
 
 fn write_set(members: Vec<impl AsRef<[u8]>>, out: &mut Output) {

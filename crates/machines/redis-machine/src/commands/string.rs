@@ -11,6 +11,7 @@ use crate::rights::Access;
 use crate::spec::flag::{BLIND, FAST, GROWS};
 use crate::spec::{Keys, Spec};
 use crate::store::{Blob, Entry, Value};
+use crate::trial::NoChange;
 use crate::view::View;
 
 pub(super) const COMMANDS: &[Spec] = &[
@@ -19,15 +20,16 @@ pub(super) const COMMANDS: &[Spec] = &[
     Spec::read("strlen", 2, Keys::ONE, FAST, strlen),
     Spec::read("getrange", 4, Keys::ONE, 0, getrange),
     Spec::read("substr", 4, Keys::ONE, 0, getrange),
-    Spec::write("set", -3, Keys::ONE, GROWS | BLIND, set),
-    Spec::write("setnx", 3, Keys::ONE, GROWS | BLIND | FAST, msetnx),
+    Spec::write("set", -3, Keys::ONE, GROWS | BLIND, set).tried_by(try_set),
+    Spec::write("setnx", 3, Keys::ONE, GROWS | BLIND | FAST, msetnx).tried_by(try_msetnx),
     Spec::write("setex", 4, Keys::ONE, GROWS | BLIND, |cx, args, out| setex(cx, args, out, "ex", "setex")),
     Spec::write("psetex", 4, Keys::ONE, GROWS | BLIND, |cx, args, out| setex(cx, args, out, "px", "psetex")),
     Spec::write("mset", -3, Keys::Range(1, -1, 2), GROWS | BLIND, mset),
-    Spec::write("msetnx", -3, Keys::Range(1, -1, 2), GROWS | BLIND, msetnx),
+    Spec::write("msetnx", -3, Keys::Range(1, -1, 2), GROWS | BLIND, msetnx).tried_by(try_msetnx),
     Spec::write("getset", 3, Keys::ONE, GROWS | FAST, getset),
-    Spec::write("getdel", 2, Keys::ONE, FAST, getdel),
-    Spec::write("getex", -2, Keys::ONE, FAST, getex),
+    Spec::write("getdel", 2, Keys::ONE, FAST, getdel)
+        .tried_by(|view, args| NoChange::Lookup(None).if_missing(view, &args[1..])),
+    Spec::write("getex", -2, Keys::ONE, FAST, getex).tried_by(try_getex),
     Spec::write("append", 3, Keys::ONE, GROWS | BLIND | FAST, append),
     Spec::write("setrange", 4, Keys::ONE, GROWS | BLIND, setrange),
     Spec::write("incr", 2, Keys::ONE, GROWS | FAST, |cx, args, out| add(cx, args[1], 1, out)),
@@ -190,6 +192,28 @@ fn set(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     Ok(())
 }
 
+fn try_set<'a>(view: View<'a>, args: &[&[u8]]) -> Option<NoChange<'a>> {
+    let key = args[1];
+    let options = SetOptions::parse(Options(&args[3..]), view, "set").ok()?;
+    if options.returns_old || options.comparison.is_some() {
+        view.caller.check_key(Access::Read, key).ok()?;
+    }
+    let applies = match options.comparison {
+        Some((condition, operand)) => {
+            compare::holds(condition.as_str(), operand, view.get(key).ok()?).ok()?
+        }
+        None => options.must_exist? == view.entry(key).is_some(),
+    };
+    if applies {
+        return None;
+    }
+    if !options.returns_old {
+        return Some(NoChange::Null);
+    }
+    let old = view.get::<Blob>(key).ok()?;
+    Some(NoChange::Lookup(old.map(|old| &**old)))
+}
+
 fn setex(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output, unit: &str, command: &str) -> Result {
     let time = expiry_time(unit, args[2], cx.now_ms(), command)?;
     assign(cx, args[1], args[3], Expiry::At(time));
@@ -214,6 +238,11 @@ fn msetnx(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     Ok(())
 }
 
+fn try_msetnx<'a>(view: View<'a>, args: &[&[u8]]) -> Option<NoChange<'a>> {
+    let (pairs, []) = args[1..].as_chunks() else { return None };
+    NoChange::Zero.when(pairs.iter().any(|[key, _]| view.entry(key).is_some()))
+}
+
 fn getset(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     get(cx.view(), args, out)?;
     assign(cx, args[1], args[2], Expiry::Clear);
@@ -226,17 +255,28 @@ fn getdel(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     Ok(())
 }
 
-fn getex(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
-    let (key, mut options) = (args[1], Options(&args[2..]));
+fn parse_getex(view: View<'_>, args: &[&[u8]]) -> Result<Expiry> {
+    let mut options = Options(&args[2..]);
     let expiry = match options.keyword().as_ref().map(|word| word.as_str()) {
         None => Expiry::Keep,
         Some("persist") => Expiry::Clear,
         Some(unit @ ("ex" | "px" | "exat" | "pxat")) => {
-            Expiry::At(expiry_time(unit, options.bytes()?, cx.now_ms(), "getex")?)
+            Expiry::At(expiry_time(unit, options.bytes()?, view.now_ms, "getex")?)
         }
         Some(_) => return Err(Error::SYNTAX),
     };
     options.finish()?;
+    Ok(expiry)
+}
+
+fn try_getex<'a>(view: View<'a>, args: &[&[u8]]) -> Option<NoChange<'a>> {
+    parse_getex(view, args).ok()?;
+    NoChange::Lookup(None).if_missing(view, &args[1..2])
+}
+
+fn getex(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
+    let key = args[1];
+    let expiry = parse_getex(cx.view(), args)?;
     get(cx.view(), args, out)?;
     match expiry {
         Expiry::Keep => cx.touch(key),

@@ -2,6 +2,7 @@
 //!
 //! An item is a string of database 0 with a header in front, so expiry, eviction and backups treat it like any other key.
 
+mod conditions;
 mod item;
 mod operation;
 mod read;

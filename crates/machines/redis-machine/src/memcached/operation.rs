@@ -203,6 +203,15 @@ impl Operation {
     pub fn is_read(&self) -> bool {
         matches!(self.action, Action::Get(Get { touch: None, records_access: false, .. }))
     }
+
+    /// Whether it reads, or writes under a condition that may fail.
+    pub fn may_change_nothing(&self) -> bool {
+        match &self.action {
+            Action::Store(store) | Action::Join(store, _) => store.mode != Mode::Set || store.cas.is_some(),
+            Action::Get(_) | Action::Delete(_) | Action::Count(_) => true,
+            Action::Flush(_) | Action::LimitMemory(_) => false,
+        }
+    }
 }
 
 impl From<Status> for Reply {

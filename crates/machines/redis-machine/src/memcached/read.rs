@@ -1,7 +1,8 @@
-//! Answers reads without the log.
+//! Answers reads without the log, and writes whose condition fails.
 
+use super::conditions::{failure, is_allowed};
 use super::item::{Stored, shared_value};
-use super::operation::{Action, Batch, Get, Item, REPLY_BYTES_MAX, Reply, Status};
+use super::operation::{Action, Batch, Get, Item, Operation, REPLY_BYTES_MAX, Reply, Status};
 use crate::request::DbKey;
 use crate::rights::{Access, Rights};
 use crate::state::State;
@@ -14,7 +15,10 @@ pub(crate) fn read_batch(state: &State, batch: &Batch, now_ms: i64) -> Option<(V
     let now_ms = now_ms.max(state.now_ms);
     let (mut replies, mut used, mut reply_bytes) = (Vec::new(), Vec::new(), 0);
     for operation in &batch.operations {
-        let (Action::Get(get), true) = (&operation.action, operation.is_read()) else { return None };
+        let (Action::Get(get), true) = (&operation.action, operation.is_read()) else {
+            replies.push(try_write(state, operation, batch.rights.as_ref(), now_ms)?.into());
+            continue;
+        };
         let (entry, stored) =
             match look_up(state, &operation.key, get, batch.rights.as_ref(), now_ms, &mut used)? {
                 Ok(found) => found,
@@ -36,7 +40,21 @@ pub(crate) fn read_batch(state: &State, batch: &Batch, now_ms: i64) -> Option<(V
     Some((replies, used))
 }
 
-/// The same for one plain `get`. The value is lent instead of being copied into the reply.
+/// The status of a write that would change nothing. `None` if the log must decide.
+fn try_write(state: &State, operation: &Operation, rights: Option<&Rights>, now_ms: i64) -> Option<Status> {
+    let is_flush_due = state.memcached.flush_at_ms.is_some_and(|time| time < now_ms);
+    let refuses_writes = state.is_fenced() || state.following.is_some() || state.check_room().is_err();
+    if is_flush_due || refuses_writes || !is_allowed(operation, rights) {
+        return None;
+    }
+    let entry = state.databases[0].get(&operation.key).filter(|entry| !entry.is_expired(state.now_ms));
+    if entry.is_some_and(|entry| entry.is_expired(now_ms)) {
+        return None;
+    }
+    failure(&operation.action, entry.and_then(Stored::of))
+}
+
+/// Like [`read_batch`], for one plain `get`. The value is lent instead of being copied into the reply.
 pub(crate) fn read_item<'s>(
     state: &'s State,
     key: &[u8],

@@ -174,3 +174,28 @@ fn set(value: &str, expiry: i64) -> Action {
         invalidates: false,
     })
 }
+
+#[test]
+fn a_write_whose_condition_fails_is_answered_without_the_log() {
+    let mut cache = Cache::default();
+    cache.run("taken", set("1", 0));
+    let store = |mode, cas| {
+        let Action::Store(store) = set("2", 0) else { unreachable!() };
+        Action::Store(Store { mode, cas, ..store })
+    };
+    for (key, action, expected) in [
+        ("taken", store(Mode::Add, None), Some(Status::NotStored)),
+        ("taken", store(Mode::Set, Some(1)), Some(Status::Exists)),
+        ("free", store(Mode::Replace, None), Some(Status::NotStored)),
+        ("free", Action::Delete(Delete::default()), Some(Status::NotFound)),
+        ("free", store(Mode::Add, None), None),
+        ("taken", Action::Delete(Delete::default()), None),
+    ] {
+        let operation = Operation { key: key.into(), action: action.clone() };
+        assert!(operation.may_change_nothing());
+        let batch = Batch { quota_bytes: 0, rights: None, operations: vec![operation] };
+        let tried = cache.machine.reader().lock().read_memcached(&batch, START_MS);
+        assert_eq!(tried.map(|outcome| outcome.memcached[0].status), expected);
+        assert_eq!(cache.run(key, action).status, expected.unwrap_or(Status::Done));
+    }
+}

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::conditions::{failure, is_allowed, stores_stale_item};
 use super::item::Stored;
 use super::operation::{
     Action, Batch, Count, Delete, Expiry, Get, Item, Mode, Operation, REPLY_BYTES_MAX, Reply, Status, Store,
@@ -36,15 +37,7 @@ pub(crate) fn run_batch(cx: &mut Context<'_>, batch: &Batch) -> Vec<Reply> {
 
 fn run(cx: &mut Context<'_>, operation: &Operation, rights: Option<&Rights>) -> Result {
     let key = &operation.key[..];
-    let allows = |access| rights.is_none_or(|rights| rights.allows(access, key));
-    let is_allowed = match &operation.action {
-        Action::Get(get) => allows(Access::Read) && (get.touch.is_none() || allows(Access::Write)),
-        Action::Store(_) | Action::Join(..) | Action::Delete(_) => allows(Access::Write),
-        Action::Count(_) => allows(Access::Read) && allows(Access::Write),
-        Action::Flush(_) => rights.is_none_or(|rights| rights.allows_prefix(Access::Write, b"")),
-        Action::LimitMemory(_) => rights.is_none(),
-    };
-    if !is_allowed {
+    if !is_allowed(operation, rights) {
         return Err(Status::Denied);
     }
     // A delayed flush waits for the first operation after its time, so it removes no later item.
@@ -57,9 +50,17 @@ fn run(cx: &mut Context<'_>, operation: &Operation, rights: Option<&Rights>) -> 
     let is_blind = matches!(operation.action, Action::Store(Store { mode: Mode::Set, cas: None, .. }));
     let entry = if is_blind { None } else { cx.entry(key).cloned() };
     let old = entry.as_ref().and_then(Stored::of);
+    if !has_room && matches!(operation.action, Action::Store(_) | Action::Join(..) | Action::Count(_)) {
+        return Err(Status::OutOfMemory);
+    }
+    if let Some(status) = failure(&operation.action, old) {
+        return Err(status);
+    }
     match &operation.action {
-        Action::Store(_) | Action::Join(..) | Action::Count(_) if !has_room => Err(Status::OutOfMemory),
-        Action::Get(request) => get(cx, key, old, request, has_room && allows(Access::Write)),
+        Action::Get(request) => {
+            let may_write = rights.is_none_or(|rights| rights.allows(Access::Write, key));
+            get(cx, key, old, request, has_room && may_write)
+        }
         Action::Store(request) => store(cx, key, old, request, VALUE_BYTES_MAX),
         Action::Join(request, bytes_max) => store(cx, key, old, request, *bytes_max as usize),
         Action::Delete(request) => delete(cx, key, old, request),
@@ -106,19 +107,14 @@ fn store(
     request: &Store,
     joined_bytes_max: usize,
 ) -> Result {
-    let Store { mode, value, flags, expiry, cas, invalidates } = request;
+    let Store { mode, value, flags, expiry, .. } = request;
     let expires_ms = expiry.deadline_ms(cx.now_ms());
     let joined;
-    let new = match (mode, old, *cas) {
-        (Mode::Add, Some(_), _) | (Mode::Append | Mode::Prepend, None, _) | (Mode::Replace, None, None) => {
-            return Err(Status::NotStored);
-        }
-        (Mode::Set | Mode::Replace, None, Some(_)) => return Err(Status::NotFound),
-        (Mode::Set | Mode::Replace, Some(old), Some(cas)) if *invalidates && (1..old.cas).contains(&cas) => {
+    let new = match (mode, old) {
+        (_, Some(old)) if stores_stale_item(request, old) => {
             Stored { is_stale: true, is_claimed: old.is_claimed, ..fresh(cx, value, *flags, old.expires_ms) }
         }
-        (_, Some(old), Some(cas)) if cas != old.cas => return Err(Status::Exists),
-        (Mode::Append | Mode::Prepend, Some(old), _) => {
+        (Mode::Append | Mode::Prepend, Some(old)) => {
             if old.value.len() + value.len() > joined_bytes_max {
                 return Err(Status::NotStored);
             }
@@ -132,7 +128,7 @@ fn store(
 }
 
 fn delete(cx: &mut Context<'_>, key: &[u8], old: Option<Stored<'_>>, request: &Delete) -> Result {
-    let old = matching(old, request.cas)?;
+    let old = old.ok_or(Status::NotFound)?;
     if request.invalidates {
         let expires_ms = request.touch.map_or(old.expires_ms, |expiry| expiry.deadline_ms(cx.now_ms()));
         let new = Stored { is_stale: true, is_claimed: false, cas: next_cas(cx), expires_ms, ..old };
@@ -148,7 +144,7 @@ fn count(cx: &mut Context<'_>, key: &[u8], old: Option<Stored<'_>>, request: &Co
     let (number, flags, expires_ms) = match (old, request.create) {
         (None, Some(expiry)) => (request.initial, 0, expiry.deadline_ms(now_ms)),
         _ => {
-            let old = matching(old, request.cas)?;
+            let old = old.ok_or(Status::NotFound)?;
             let number =
                 str::from_utf8(old.value.trim_ascii()).ok().and_then(|text| text.parse::<u64>().ok());
             let number = number.ok_or(Status::NotNumeric)?;
@@ -179,11 +175,6 @@ fn limit_memory(cx: &mut Context<'_>, mib: u32) {
     for (name, value) in [("maxmemory", &*format!("{mib}mb")), ("maxmemory-policy", "allkeys-lru")] {
         settings.set(name, value).expect("these values are valid");
     }
-}
-
-fn matching(old: Option<Stored<'_>>, cas: Option<u64>) -> Result<Stored<'_>> {
-    let old = old.ok_or(Status::NotFound)?;
-    if cas.is_some_and(|cas| cas != old.cas) { Err(Status::Exists) } else { Ok(old) }
 }
 
 fn fresh<'v>(cx: &mut Context<'_>, value: &'v [u8], flags: u32, expires_ms: Option<i64>) -> Stored<'v> {

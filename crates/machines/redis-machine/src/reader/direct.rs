@@ -71,8 +71,11 @@ impl StateGuard<'_> {
         if let Some(rights) = read.rights {
             spec.authorise(rights, args).ok()?;
         }
-        let caller =
-            Caller { shard: read.shard, ..Caller::new(read.client, read.db, read.rights, Rng::new(seed)) };
+        let caller = Caller {
+            shard: read.shard,
+            is_beside_log: true,
+            ..Caller::new(read.client, read.db, read.rights, Rng::new(seed))
+        };
         let view = View { state, caller: &caller, now_ms: now_ms.max(state.now_ms) };
         if limit.scanned_bytes.is_some_and(|bytes_max| scanned_bytes(view, spec, args) > bytes_max) {
             return None;

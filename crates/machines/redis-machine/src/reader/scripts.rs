@@ -1,4 +1,4 @@
-//! Runs scripts that cannot write beside the log, like any other read.
+//! Runs scripts beside the log, like any other read, until they call a command that would change something.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -9,18 +9,22 @@ use super::{StateGuard, note_used_keys};
 use crate::args::{database_index, is};
 use crate::commands::{Callable, admit_from_script, replicated_info, table_of};
 use crate::error::{Error, Result};
+use crate::local_notes::ScriptKey;
 use crate::long_script::{command_fuel, is_script_call};
 use crate::lua::{Engine, Host, HostReply, Mode, Stop};
 use crate::number::Notation;
 use crate::output::Output;
 use crate::request::{Batch, DbKey};
-use crate::spec::{Handler, Route, Spec};
+use crate::spec::{Handler, Spec, flag};
+use crate::state::State;
+use crate::trial;
 use crate::view::{Caller, View};
 
-/// Runs read-only scripts.
+/// Runs scripts that change nothing.
 #[derive(Debug)]
 pub struct Interpreter {
     engine: Engine,
+    is_quick: bool,
     /// The last script has reached a limit, so its batch has no outcome.
     pub(super) was_cut_short: bool,
 }
@@ -37,9 +41,10 @@ impl Interpreter {
     }
 
     fn in_mode(mode: Mode) -> Interpreter {
+        let is_quick = matches!(mode, Mode::Inline);
         let mut engine = Engine::default();
         engine.set_mode(mode);
-        Interpreter { engine, was_cut_short: false }
+        Interpreter { engine, is_quick, was_cut_short: false }
     }
 
     pub(super) fn run(
@@ -47,67 +52,100 @@ impl Interpreter {
         view: View<'_>,
         callable: &Callable<'_>,
         args: &[&[u8]],
+        tries_writes: bool,
         out: &mut Output,
         used: &mut Vec<DbKey>,
     ) -> Result {
         let outer = view.caller;
-        let call = callable.program().invocation(args, outer.rng.borrow_mut().next_u64(), out.is_resp3)?;
+        let program = callable.program();
+        let call = program.invocation(args, outer.rng.borrow_mut().next_u64(), out.is_resp3)?;
+        let notes = &view.state.notes;
+        let key = ScriptKey::of(args);
+        if self.is_quick && notes.skip_quick_attempt(key) {
+            self.was_cut_short = true;
+            return Ok(());
+        }
         let caller = Caller {
             shard: outer.shard,
             is_nested: true,
             is_in_script: true,
+            is_beside_log: true,
             ..Caller::new(outer.client, outer.db, outer.rights, outer.rng.borrow().clone())
         };
-        let mut host = ReadingHost { view, caller, used };
+        let mut host = ReadingHost { view, caller, used, may_write: !program.only_reads(), tries_writes };
         self.engine.set_version(view.state.version());
         let result = self.engine.run(call, &mut host);
         outer.hits.set(outer.hits.get() + host.caller.hits.get());
         outer.misses.set(outer.misses.get() + host.caller.misses.get());
         outer.needs_log.set(outer.needs_log.get() || host.caller.needs_log.get());
         self.was_cut_short = matches!(result, Err(Stop::CutShort(_)));
+        if host.caller.needs_log.get() || (self.was_cut_short && !self.is_quick) {
+            notes.note_needed_log(key);
+        } else if self.was_cut_short {
+            notes.note_outran_quick_budget(key);
+        }
         result.map(|reply| out.append(&reply)).map_err(|(Stop::Failed(error) | Stop::CutShort(error))| error)
     }
 }
 
-/// The script or function that a command calls, if it is stored and cannot write.
-pub(super) fn read_only_callable<'a>(view: View<'a>, spec: &Spec, args: &[&[u8]]) -> Option<Callable<'a>> {
-    if !is_script_call(args[0]) || !view.state.version().has(Feature::LongScripts) {
+/// The script or function that a command calls, unless only the log can store or refuse it.
+pub(super) fn callable<'a>(state: &'a State, spec: &Spec, args: &[&[u8]]) -> Option<Callable<'a>> {
+    if !state.version().has(Feature::LongScripts) {
         return None;
     }
-    Callable::stored(view.state, spec, args).filter(|callable| callable.program().only_reads())
+    let callable = Callable::stored(state, spec, args)?;
+    let is_refused = callable.program().declares_writes() && state.check_room().is_err();
+    if is_refused { None } else { Some(callable) }
+}
+
+/// Whether a call of a script should run beside the log first.
+pub(super) fn is_worth_trying(state: &State, spec: &Spec, args: &[&[u8]]) -> bool {
+    spec.has(flag::READ) || !state.notes.has_needed_log(ScriptKey::of(args))
 }
 
 impl StateGuard<'_> {
-    /// Whether every command of `batch` is a read or a read-only script.
-    pub fn only_reads(&self, batch: &Batch) -> bool {
-        let caller = Caller::of_batch(batch, types::Rng::new(0));
-        let view = View { state: &self.0, caller: &caller, now_ms: self.0.now_ms };
-        let (mut cursor, mut args, mut only_reads) = (batch.commands.cursor(), Vec::new(), true);
-        while only_reads && cursor.read(&mut args) {
-            let spec = table_of(self.0.version()).resolve(&args);
-            only_reads = spec.is_ok_and(|spec| {
-                spec.route() == Route::Read || read_only_callable(view, spec, &args).is_some()
-            });
+    /// Whether `batch` calls a script that may write, as opposed to one that is declared read-only.
+    pub fn has_script_that_may_write(&self, batch: &Batch) -> bool {
+        let mut cursor = batch.commands.cursor();
+        let mut args = Vec::new();
+        while cursor.read(&mut args) {
+            if is_script_call(args[0])
+                && let Ok(spec) = table_of(self.0.version()).resolve(&args)
+                && callable(&self.0, spec, &args).is_none_or(|callable| !callable.program().only_reads())
+            {
+                return true;
+            }
         }
-        only_reads
+        false
     }
 }
+
+/// What a script gets for its first write and for every command after that. No client sees it, since the batch is then logged.
+///
+/// An error ends the script as an abort would, but leaves the interpreter fit for the next script.
+const NEEDS_LOG: Error = Error::fixed("ERR the script must run in the log");
 
 struct ReadingHost<'a, 'b> {
     view: View<'a>,
     caller: Caller<'a>,
     used: &'b mut Vec<DbKey>,
+    /// It is not declared read-only.
+    may_write: bool,
+    tries_writes: bool,
 }
 
 impl ReadingHost<'_, '_> {
     fn run(&mut self, args: &[&[u8]], out: &mut Output, fuel: &mut u64) -> Result {
         let view = View { caller: &self.caller, ..self.view };
-        let mut spec = admit_from_script(view, args, false)?;
+        if view.caller.needs_log.get() {
+            return Err(NEEDS_LOG);
+        }
+        let mut spec = admit_from_script(view, args, self.may_write)?;
         view.caller.rights.map_or(Ok(()), |rights| spec.authorise(rights, args))?;
         note_used_keys(view, spec, args, self.used);
         self.view.caller.note_script_read(spec, args);
         out.notation = Notation::of(view.state.version());
-        if spec.name == "touch" {
+        if spec.name == "touch" && !self.may_write {
             spec = table_of(view.state.version()).named(b"exists").unwrap_or(spec);
         }
         match spec.handler {
@@ -127,8 +165,13 @@ impl ReadingHost<'_, '_> {
                 out.ok();
             }
             _ => {
-                view.caller.needs_log.set(true);
-                return Err(Error::new("Command not allowed here"));
+                let reply = if self.tries_writes { trial::attempt(view, spec, args) } else { None };
+                let Some(reply) = reply else {
+                    view.caller.needs_log.set(true);
+                    return Err(NEEDS_LOG);
+                };
+                reply.write(view.caller, out);
+                *fuel = command_fuel(view, spec, args);
             }
         }
         Ok(())

@@ -129,9 +129,6 @@ fn a_stored_read_only_script_runs_beside_the_log_as_it_would_in_it() {
         let logged = replica.run_batch(batch(client(1, 1), &[call.to_vec()]));
         assert_eq!(read(&replica, &call, Interpreter::quick()), Some(Ok(logged)));
     }
-    replica.eval("return 1");
-    assert_eq!(read(&replica, &["eval", "return 1", "0"], Interpreter::quick()), None);
-    assert!(!replica.reader().lock().only_reads(&lines(client(1, 1), "get k; evalsha 0 0")));
 
     let long = ["eval_ro", "for _ = 1, 1e6 do end return 1", "0"];
     replica.run_batch(batch(client(1, 1), &[vec!["script", "load", long[1]]]));

@@ -19,4 +19,5 @@ mod reshard;
 mod reshard_repair;
 mod reshard_simulation;
 mod scripts;
+mod trials;
 mod versions;

@@ -11,6 +11,7 @@ mod quota;
 mod state;
 mod transaction;
 mod tree;
+mod trial;
 mod view;
 mod write;
 
@@ -25,5 +26,6 @@ pub(crate) use path::{CONFIG, ancestors};
 pub(crate) use state::{Session, Sessions, State, Upload};
 pub(crate) use transaction::Change;
 pub(crate) use tree::{Nodes, Tree};
+pub(crate) use trial::certain_failure;
 pub use view::{Child, Ephemeral, NodeView};
 pub(crate) use write::Writer;

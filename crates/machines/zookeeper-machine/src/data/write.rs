@@ -16,7 +16,7 @@ const TTL_MS_MAX: i64 = (1 << 40) - 1;
 
 /// Of all ACLs in one multi. They stay in memory until it ends, even if it deletes their nodes. Only `auth` can reach this. A packet
 /// of more than half this size may have twice its own.
-const REQUEST_ACL_BYTES_MAX: usize = 4 << 20;
+pub(super) const REQUEST_ACL_BYTES_MAX: usize = 4 << 20;
 
 /// Executes one request.
 pub(crate) struct Writer<'a> {

@@ -1,5 +1,5 @@
 use super::fixture::*;
-use crate::protocol::{ErrorCode, EventKind, Read, Request, SetWatches, Write};
+use crate::protocol::{ErrorCode, EventKind, Operation, Read, Request, SetWatches, Write};
 use crate::{Action, Grant, Rights};
 
 #[test]
@@ -167,4 +167,46 @@ fn roles_limit_reads_writes_and_events() {
     let before = cluster.members[0].applied();
     assert_eq!(cluster.call(&mut user, &[delete("/team/a")]), [Got::error(ErrorCode::NoAuth)]);
     assert_eq!(cluster.members[0].applied(), before, "a client without a login writes nothing to the log");
+}
+
+#[test]
+fn a_lone_write_that_fails_on_what_exists_takes_no_entry_and_gets_the_logs_error() {
+    let mut cluster = Cluster::new();
+    let mut client = cluster.connect(1);
+    cluster.succeed(&mut client, &[create("/a", 0)]);
+    let delete = |path: &'static str| {
+        Request::Write(Write::Single(Operation::Delete { path: path.into(), version: -1 }))
+    };
+    for (request, needs_entry) in [
+        (create("/a", 0), false),
+        (create("/a", 1), false),
+        (delete("/b"), false),
+        (delete("/b/c"), false),
+        (create("/a", 9), true),
+        (create("/b/c", 0), true),
+        (delete("/zookeeper"), true),
+        (delete("b"), true),
+    ] {
+        let before = cluster.members[0].applied().0;
+        let alone = cluster.call(&mut client, std::slice::from_ref(&request));
+        assert_eq!(cluster.members[0].applied().0 > before, needs_entry, "{request:?}");
+        let logged = cluster.call(&mut client, &[request.clone(), set("/a", b"")]);
+        assert!(matches!(alone[..], [Got::Error(_)]));
+        assert_eq!(alone[0], logged[0], "{request:?}");
+    }
+}
+
+#[test]
+fn a_create_succeeds_if_its_node_is_deleted_before_the_barrier_ends() {
+    let mut cluster = Cluster::new();
+    let mut holder = cluster.connect(0);
+    let mut waiter = cluster.connect(1);
+    cluster.succeed(&mut holder, &[create("/lock", 1)]);
+
+    waiter.send(&[create("/lock", 1)]);
+    assert_eq!(waiter.connection.step(cluster.now.mono), Some(Action::Sync));
+    cluster.succeed(&mut holder, &[Request::Write(Write::CloseSession)]);
+    cluster.perform(&mut waiter, Action::Sync);
+
+    assert!(matches!(cluster.call(&mut waiter, &[])[..], [Got::Body(_)]));
 }

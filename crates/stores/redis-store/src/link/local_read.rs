@@ -10,8 +10,9 @@ use serving::lifecycle::RoundTime;
 
 use super::Link;
 use super::route::{Replica, Use};
-use crate::reads::quick_limit;
-use crate::shard::{Shard, traffic};
+use crate::reads::{quick_limit, read_quickly};
+use crate::shard::trial::may_change_nothing;
+use crate::shard::{Mode, Shard, traffic};
 
 /// A replica's state, with every write that was acknowledged before a round. No entry is applied while it exists.
 pub struct LocalState<'a> {
@@ -20,7 +21,44 @@ pub struct LocalState<'a> {
     now_ms: i64,
 }
 
+/// What [`Link::try_local`] has found out about a request that may write.
+#[derive(Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "it is matched where it is returned, and a box would cost every poll an allocation"
+)]
+pub enum Trial {
+    /// It has changed nothing.
+    Answered(Outcome),
+    /// It should go to the log at once.
+    Writes,
+    /// [`Link::try_as_read`] can tell.
+    Undecided,
+}
+
 impl Link {
+    /// As [`try_as_read`](Link::try_as_read), as far as that needs no waiting.
+    #[inline]
+    pub fn try_local(&self, time: RoundTime, request: &Request, seed: u64) -> Trial {
+        let _use = Use(&self.route);
+        let trial = self.route.look(|replica| {
+            let Replica::Local(shard) = replica else { return None };
+            if self.users_check.is_needed() || shard.node().is_read_only() {
+                return Some(Trial::Writes);
+            }
+            let Some(local) = LocalState::of(shard, time) else {
+                let state = shard.reader().try_lock()?;
+                let writes = !may_change_nothing(&state, request, shard.read_time_ms());
+                return Some(if writes { Trial::Writes } else { Trial::Undecided });
+            };
+            if !may_change_nothing(&local.state, request, local.now_ms) {
+                return Some(Trial::Writes);
+            }
+            local.run(request, seed, Mode::Log).map(Trial::Answered)
+        });
+        trial.unwrap_or(Trial::Undecided)
+    }
+
     /// Calls `read`, if this member's replica can answer the requests of the round at `time` without waiting. It must be quick.
     #[inline]
     pub fn read_local<T>(
@@ -64,12 +102,14 @@ impl<'a> LocalState<'a> {
         Some(lookups)
     }
 
-    /// Runs several reads together. `None` if one needs the log, a script or another shard, or they exceed the limits of a quick read.
+    /// Runs several reads together. `None` if one needs the log or another shard, or they exceed the limits of a quick read.
     pub fn batch(&self, request: &Request, seed: u64) -> Option<Outcome> {
+        self.run(request, seed, Mode::Read)
+    }
+
+    fn run(&self, request: &Request, seed: u64, mode: Mode) -> Option<Outcome> {
         let outcome = match request {
-            Request::Batch(batch) => {
-                self.state.read_within(batch, self.now_ms, seed, quick_limit(), None)?.ok()?
-            }
+            Request::Batch(batch) => read_quickly(&self.state, batch, self.now_ms, seed, mode)?.ok()?,
             Request::Memcached(batch) => self.state.read_memcached(batch, self.now_ms)?,
             _ => return None,
         };

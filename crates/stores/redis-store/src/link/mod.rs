@@ -20,7 +20,7 @@ use types::NodeId;
 
 use self::attach::Attacher;
 pub use self::attach::Observer;
-pub use self::local_read::LocalState;
+pub use self::local_read::{LocalState, Trial};
 pub(crate) use self::queries::serve_queries;
 use self::route::{Replica, Route, Use};
 use crate::pieces::{ExportScope, Pieces};
@@ -176,6 +176,16 @@ impl Link {
                 Err(CallError::Closed | CallError::Lost) => {}
             }
         }
+    }
+
+    /// The outcome of a request that may write, if this member's replica finds that it changes nothing. It is linearizable, like a read.
+    /// `None` if the request has had no effect, and must be [run](Link::run_write).
+    pub async fn try_as_read(&self, request: &Request) -> Option<Outcome> {
+        if self.users_check.is_needed() {
+            return None;
+        }
+        let _use = Use(&self.route);
+        self.local()?.try_as_read(request).await
     }
 
     /// As [`run`](Link::run) in the log, merged with other connections' writes if it can be.

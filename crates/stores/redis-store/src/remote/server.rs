@@ -132,7 +132,17 @@ impl Server {
                     crate::Mode::Log => trace_spans::Span::server(crate::MODEL, "forwarded write"),
                     _ => trace_spans::Span::default(),
                 };
-                let outcome = span.scope(std::pin::pin!(session.shard.run(&mut request, mode))).await;
+                let run = async {
+                    // A memcached write is never tried here. It may have to follow quiet writes that only the client's member knows of.
+                    if mode == crate::Mode::Log
+                        && matches!(request, redis_machine::Request::Batch(_))
+                        && let Some(outcome) = session.shard.try_as_read(&request).await
+                    {
+                        return Ok(outcome);
+                    }
+                    session.shard.run(&mut request, mode).await
+                };
+                let outcome = span.scope(std::pin::pin!(run)).await;
                 let events_before = session.event_count();
                 outcome.map(|outcome| {
                     Ran { outcome, events_before, has_script_reads: wants_changes }.into_bytes()

@@ -3,7 +3,7 @@
 use super::reply::write_members;
 use crate::args::{Keyword, float, is, non_negative, timeout_ms};
 use crate::clients::Wait;
-use crate::commands::pop::{MultiPop, first_existing};
+use crate::commands::pop::{MultiPop, first_existing, try_multi_pop};
 use crate::commands::scan::{Sample, ScanOptions};
 use crate::context::{Class, Context};
 use crate::error::{Error, Result};
@@ -12,14 +12,16 @@ use crate::spec::flag::{BLIND, BLOCKING, FAST, GROWS};
 use crate::spec::{Keys, Spec};
 use crate::store::End::{self, Back, Front};
 use crate::store::{Blob, SortedSet};
+use crate::trial::NoChange;
 use crate::view::View;
 
+const ENDS: [&str; 2] = ["min", "max"];
 const WAITS: u16 = BLOCKING | FAST;
 
 pub(in crate::commands) const COMMANDS: &[Spec] = &[
-    Spec::write("zadd", -4, Keys::ONE, GROWS | FAST, zadd),
+    Spec::write("zadd", -4, Keys::ONE, GROWS | FAST, zadd).tried_by(try_zadd),
     Spec::write("zincrby", 4, Keys::ONE, GROWS | FAST, zincrby),
-    Spec::write("zrem", -3, Keys::ONE, BLIND | FAST, zrem),
+    Spec::write("zrem", -3, Keys::ONE, BLIND | FAST, zrem).tried_by(try_zrem),
     Spec::read("zcard", 2, Keys::ONE, FAST, zcard),
     Spec::read("zscore", 3, Keys::ONE, FAST, zscore),
     Spec::read("zmscore", -3, Keys::ONE, FAST, zmscore),
@@ -27,15 +29,16 @@ pub(in crate::commands) const COMMANDS: &[Spec] = &[
     Spec::read("zrevrank", 3, Keys::ONE, FAST, |view, args, out| zrank(view, args, out, Back)),
     Spec::read("zrandmember", -2, Keys::ONE, 0, zrandmember),
     Spec::read("zscan", -3, Keys::ONE, 0, zscan),
-    Spec::write("zpopmin", -2, Keys::ONE, FAST, |cx, args, out| pop(cx, args, out, Front)),
-    Spec::write("zpopmax", -2, Keys::ONE, FAST, |cx, args, out| pop(cx, args, out, Back)),
+    Spec::write("zpopmin", -2, Keys::ONE, FAST, |cx, args, out| pop(cx, args, out, Front)).tried_by(try_pop),
+    Spec::write("zpopmax", -2, Keys::ONE, FAST, |cx, args, out| pop(cx, args, out, Back)).tried_by(try_pop),
     Spec::write("bzpopmin", -3, Keys::Range(1, -2, 1), WAITS, |cx, args, out| {
         blocking_pop(cx, args, out, Front)
     }),
     Spec::write("bzpopmax", -3, Keys::Range(1, -2, 1), WAITS, |cx, args, out| {
         blocking_pop(cx, args, out, Back)
     }),
-    Spec::write("zmpop", -4, Keys::Counted(1), 0, |cx, args, out| multi_pop(cx, args, out, false)),
+    Spec::write("zmpop", -4, Keys::Counted(1), 0, |cx, args, out| multi_pop(cx, args, out, false))
+        .tried_by(|view, args| try_multi_pop(view, args, ENDS)),
     Spec::write("bzmpop", -5, Keys::Counted(2), BLOCKING, |cx, args, out| multi_pop(cx, args, out, true)),
 ];
 
@@ -83,7 +86,8 @@ impl AddOptions {
     }
 }
 
-fn zadd(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
+/// The options of `ZADD`, and its scores and members.
+fn parse_zadd<'s, 'a>(args: &'s [&'a [u8]]) -> Result<(AddOptions, &'s [[&'a [u8]; 2]])> {
     let mut options = AddOptions::default();
     let option_count = args[2..].iter().take_while(|word| options.accept(word)).count();
     let (pairs @ [_, ..], []) = args[2 + option_count..].as_chunks() else { return Err(Error::SYNTAX) };
@@ -101,6 +105,27 @@ fn zadd(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     if options.increments && pairs.len() > 1 {
         return Err(Error::new("INCR option supports a single increment-element pair"));
     }
+    Ok((options, pairs))
+}
+
+fn try_zadd<'a>(view: View<'a>, args: &[&[u8]]) -> Option<NoChange<'a>> {
+    let (options, pairs) = parse_zadd(args).ok()?;
+    let set = view.get::<SortedSet>(args[1]).ok()?;
+    if options.increments {
+        return None;
+    }
+    for [score, member] in pairs {
+        let old = set.and_then(|set| set.score(member));
+        let new = options.new_score(old, parse_score(view, score).ok()?).ok()?;
+        if new.is_some() && new != old {
+            return None;
+        }
+    }
+    Some(NoChange::Zero)
+}
+
+fn zadd(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
+    let (options, pairs) = parse_zadd(args)?;
     let members = pairs
         .iter()
         .map(|[score, member]| Ok((*member, parse_score(cx.view(), score)?)))
@@ -172,6 +197,11 @@ fn zrem(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     }
     out.count(removed);
     Ok(())
+}
+
+fn try_zrem<'a>(view: View<'a>, args: &[&[u8]]) -> Option<NoChange<'a>> {
+    let Some(set) = view.get::<SortedSet>(args[1]).ok()? else { return Some(NoChange::Zero) };
+    NoChange::Zero.when(args[2..].iter().all(|member| set.score(member).is_none()))
 }
 
 fn zcard(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
@@ -288,6 +318,15 @@ fn pop(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output, end: End) -> Resu
     Ok(())
 }
 
+fn try_pop<'a>(view: View<'a>, args: &[&[u8]]) -> Option<NoChange<'a>> {
+    match args[2..] {
+        [] => {}
+        [count] if non_negative(count).is_ok() => {}
+        _ => return None,
+    }
+    NoChange::EmptyArray.if_missing(view, &args[1..2])
+}
+
 fn blocking_pop(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output, end: End) -> Result {
     let (keys, timeout) = (&args[1..args.len() - 1], timeout_ms(args[args.len() - 1])?);
     if let Some(key) = first_existing::<SortedSet>(cx, keys)? {
@@ -301,7 +340,7 @@ fn blocking_pop(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output, end: End
 }
 
 fn multi_pop(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output, blocks: bool) -> Result {
-    let MultiPop { keys, end, count } = MultiPop::parse(&args[1 + usize::from(blocks)..], ["min", "max"])?;
+    let MultiPop { keys, end, count } = MultiPop::parse(&args[1 + usize::from(blocks)..], ENDS)?;
     let timeout = blocks.then(|| timeout_ms(args[1])).transpose()?;
     if let Some(key) = first_existing::<SortedSet>(cx, keys)? {
         let members = take(cx, key, end, count)?;

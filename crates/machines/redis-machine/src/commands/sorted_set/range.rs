@@ -13,6 +13,7 @@ use crate::output::Output;
 use crate::spec::flag::{BLIND, FAST, GROWS, STORE};
 use crate::spec::{Keys, Spec};
 use crate::store::{Kind, SortedSet};
+use crate::trial::NoChange;
 use crate::view::View;
 
 pub(in crate::commands) const COMMANDS: &[Spec] = &[
@@ -37,13 +38,16 @@ pub(in crate::commands) const COMMANDS: &[Spec] = &[
     Spec::read("zlexcount", 4, Keys::ONE, FAST, |view, args, out| count(view, args, out, By::Member)),
     Spec::write("zremrangebyrank", 4, Keys::ONE, BLIND, |cx, args, out| {
         remove(cx, args, out, By::Rank, "zremrangebyrank")
-    }),
+    })
+    .tried_by(|view, args| try_remove(view, args, By::Rank)),
     Spec::write("zremrangebyscore", 4, Keys::ONE, BLIND, |cx, args, out| {
         remove(cx, args, out, By::Score, "zremrangebyscore")
-    }),
+    })
+    .tried_by(|view, args| try_remove(view, args, By::Score)),
     Spec::write("zremrangebylex", 4, Keys::ONE, BLIND, |cx, args, out| {
         remove(cx, args, out, By::Member, "zremrangebylex")
-    }),
+    })
+    .tried_by(|view, args| try_remove(view, args, By::Member)),
 ];
 
 /// A longer range is no more work to remove.
@@ -204,6 +208,12 @@ fn count(view: View<'_>, args: &[&[u8]], out: &mut Output, by: By) -> Result {
     let bounds = Bounds::parse(by, args[2], args[3])?;
     out.count(view.get::<SortedSet>(args[1])?.map_or(0, |set| bounds.ranks_in(set).len()));
     Ok(())
+}
+
+fn try_remove<'a>(view: View<'a>, args: &[&[u8]], by: By) -> Option<NoChange<'a>> {
+    let bounds = Bounds::parse(by, args[2], args[3]).ok()?;
+    let set = view.get::<SortedSet>(args[1]).ok()?;
+    NoChange::Zero.when(set.is_none_or(|set| bounds.ranks_in(set).is_empty()))
 }
 
 fn remove(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output, by: By, event: &str) -> Result {

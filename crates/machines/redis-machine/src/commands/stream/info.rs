@@ -5,6 +5,7 @@ use super::syntax::{no_group_in, write_entries, write_entry, write_id};
 use crate::args::Options;
 use crate::error::{Error, Result};
 use crate::legacy;
+use crate::local_notes::ConsumerKey;
 use crate::output::Output;
 use crate::spec::{Keys, Spec};
 use crate::store::{Group, Stream};
@@ -48,7 +49,7 @@ fn stream(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
         stream
             .groups
             .iter()
-            .for_each(|(name, group)| write_full_group(view, stream, name, group, count, out));
+            .for_each(|(name, group)| write_full_group(view, args[2], stream, name, group, count, out));
         return Ok(());
     }
     out.field("groups").count(stream.groups.len());
@@ -74,14 +75,15 @@ fn write_progress(view: View<'_>, stream: &Stream, group: &Group, out: &mut Outp
 
 fn write_full_group(
     view: View<'_>,
+    key: &[u8],
     stream: &Stream,
-    name: &[u8],
+    group_name: &[u8],
     group: &Group,
     count: usize,
     out: &mut Output,
 ) {
     out.map(7);
-    out.field("name").bulk(name);
+    out.field("name").bulk(group_name);
     write_progress(view, stream, group, out);
     out.field("pel-count").count(group.pending().len());
     out.field("pending").array(group.pending().len().min(count));
@@ -96,7 +98,7 @@ fn write_full_group(
     for (name, consumer) in group.consumers().iter() {
         out.map(4 + usize::from(view.is_redis_7_4()));
         out.field("name").bulk(name);
-        out.field("seen-time").integer(consumer.seen_ms);
+        out.field("seen-time").integer(last_seen_ms(view, [key, group_name, name], consumer.seen_ms));
         if view.is_redis_7_4() {
             out.field("active-time").integer(consumer.active_ms.unwrap_or(-1));
         }
@@ -111,6 +113,15 @@ fn write_full_group(
             out.count(delivery.count as usize);
         }
     }
+}
+
+/// When a consumer was last seen, including the empty polls that this replica has answered without the log.
+fn last_seen_ms(view: View<'_>, [key, group, consumer]: [&[u8]; 3], logged_ms: i64) -> i64 {
+    if !view.caller.is_beside_log {
+        return logged_ms;
+    }
+    let polled_ms = view.state.notes.last_poll_ms(ConsumerKey::of(view.caller.db, key, group, consumer));
+    polled_ms.map_or(logged_ms, |polled_ms| polled_ms.max(logged_ms))
 }
 
 fn groups(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
@@ -133,7 +144,8 @@ fn consumers(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
         out.map(3 + usize::from(view.is_redis_7_4()));
         out.field("name").bulk(name);
         out.field("pending").count(consumer.pending.len());
-        out.field("idle").integer(view.now_ms.saturating_sub(consumer.seen_ms).max(0));
+        let seen_ms = last_seen_ms(view, [args[2], args[3], name], consumer.seen_ms);
+        out.field("idle").integer(view.now_ms.saturating_sub(seen_ms).max(0));
         if view.is_redis_7_4() {
             out.field("inactive")
                 .integer(consumer.active_ms.map_or(-1, |ms| view.now_ms.saturating_sub(ms).max(0)));

@@ -11,21 +11,26 @@ use crate::context::{Class, Context};
 use crate::error::{Error, Result, excerpt};
 use crate::legacy;
 use crate::limits::REPLY_BYTES_MAX;
+use crate::local_notes::ConsumerKey;
 use crate::long_script::COMPARISON_FUEL;
 use crate::number::parse_i64;
 use crate::output::Output;
 use crate::spec::flag::{BLOCKING, MAY_GROW, NO_TOUCH};
 use crate::spec::{Keys, Spec};
 use crate::store::{Fields, Stream, StreamId};
+use crate::trial::NoChange;
 use crate::view::{Caller, View};
 
 pub(in crate::commands) const COMMANDS: &[Spec] = &[
     Spec::read("xread", -4, Keys::Streams, BLOCKING | NO_TOUCH, xread),
-    Spec::write("xreadgroup", -7, Keys::Streams, MAY_GROW | BLOCKING, xreadgroup),
+    Spec::write("xreadgroup", -7, Keys::Streams, MAY_GROW | BLOCKING, xreadgroup).tried_by(try_xreadgroup),
 ];
 
 /// More entries than this cannot fit into a reply, however often a key is repeated.
 const ENTRIES_MAX: usize = REPLY_BYTES_MAX / 16;
+
+/// An empty poll is logged once the consumer's last logged one is this old. Other members then never take an active consumer for an idle one.
+const UNLOGGED_POLLS_MS: i64 = 1_000;
 
 type Entries = Vec<(StreamId, Option<Fields>)>;
 
@@ -263,6 +268,31 @@ fn xreadgroup(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result 
     };
     query.finish(found, &cx.caller, wait, args, out);
     Ok(())
+}
+
+fn try_xreadgroup<'a>(view: View<'a>, args: &[&[u8]]) -> Option<NoChange<'a>> {
+    let query = Query::parse(args, view).ok()?;
+    let (group_name, consumer) = query.reader?;
+    let would_wait = query.timeout_ms.is_some() && !view.caller.is_nested;
+    if would_wait || query.idle_min_ms.is_some() || query.ids.iter().any(|id| *id != b">") {
+        return None;
+    }
+    for key in query.keys {
+        let stream = view.get::<Stream>(key).ok()??;
+        let group = stream.groups.get(group_name)?;
+        let seen_ms = group.consumers().get(consumer)?.seen_ms;
+        if stream.has_entry_after(group.last_id) || view.now_ms.saturating_sub(seen_ms) >= UNLOGGED_POLLS_MS {
+            return None;
+        }
+    }
+    if view.caller.is_beside_log {
+        for key in query.keys {
+            view.state
+                .notes
+                .note_poll(ConsumerKey::of(view.caller.db, key, group_name, consumer), view.now_ms);
+        }
+    }
+    Some(NoChange::NullArray)
 }
 
 fn check_group(cx: &Context<'_>, key: &[u8], group: &[u8]) -> Result {
