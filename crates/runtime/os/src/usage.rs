@@ -12,6 +12,8 @@ use rustix::process::{Resource, getrlimit};
 pub struct Usage {
     /// User and system time.
     pub cpu: Duration,
+    /// The part of `cpu` that was spent in the kernel.
+    pub system_cpu: Duration,
     /// When the process started, since 1970.
     pub started_at: Duration,
     /// Resident memory.
@@ -43,6 +45,7 @@ impl Usage {
         let bytes = |name| number(status, name).unwrap_or(0).saturating_mul(1024);
         Some(Usage {
             cpu: time(14)? + time(15)?,
+            system_cpu: time(15)?,
             started_at: Duration::from_secs(number(system_stat, "btime ")?).saturating_add(time(22)?),
             resident_bytes: bytes("VmRSS:"),
             resident_peak_bytes: bytes("VmHWM:"),
@@ -74,6 +77,7 @@ mod tests {
         let status = "Name:\tx\nVmSize:\t    2048 kB\nVmHWM:\t    1024 kB\nVmRSS:\t     512 kB\n";
         let expected = Usage {
             cpu: Duration::from_secs(3),
+            system_cpu: Duration::from_millis(500),
             started_at: Duration::from_millis(1_700_000_000_010),
             resident_bytes: 512 << 10,
             resident_peak_bytes: 1 << 20,

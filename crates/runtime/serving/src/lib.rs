@@ -43,3 +43,6 @@ pub use lifecycle::{Abandonment, ConnectionDriver, Freshness, Interruption, Life
 pub use listener::{Listener, Stream};
 pub use supervisor::{catch_panic, report_panic, spawn, spawn_blocking, spawn_in, supervise};
 pub use task_failures::TaskFailures;
+
+#[cfg(test)]
+mod yield_tests;

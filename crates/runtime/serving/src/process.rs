@@ -1,6 +1,18 @@
 //! This process's use of memory, CPU and file descriptors (Linux only).
 
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use types::sync::lock;
+
 use crate::prometheus::Text;
+
+/// A measurement reads several files, which takes longer than a whole `INFO` may. Redis measures its memory as often.
+const RECENT_AGE_MAX: Duration = Duration::from_millis(100);
+
+sim_hooks::process_local! {
+    static RECENT: Mutex<Option<(Instant, Process)>> = Mutex::new(None);
+}
 
 /// Bytes of memory and processor time that the process has taken, and its file descriptors.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -11,12 +23,31 @@ pub struct Process {
     pub virtual_bytes: u64,
     /// User and system time.
     pub cpu_seconds: f64,
+    /// The part of that which was spent in the kernel.
+    pub system_cpu_seconds: f64,
     /// Since 1970.
     pub started_at_seconds: f64,
     /// Open file descriptors.
     pub open_fds: u64,
     /// The limit on them; 0 if there is none.
     pub max_fds: u64,
+}
+
+impl Process {
+    /// The processor time outside the kernel.
+    pub fn user_cpu_seconds(&self) -> f64 {
+        self.cpu_seconds - self.system_cpu_seconds
+    }
+}
+
+/// A measurement that a crowd of clients shares. All is 0 if the system does not report it.
+pub fn recent() -> Process {
+    if let Some((_, process)) = lock(&RECENT).filter(|(at, _)| at.elapsed() < RECENT_AGE_MAX) {
+        return process;
+    }
+    let process = read().unwrap_or_default();
+    *lock(&RECENT) = Some((Instant::now(), process));
+    process
 }
 
 /// Measures the process now; `None` if the system does not report it.
@@ -26,6 +57,7 @@ pub fn read() -> Option<Process> {
         resident_bytes: usage.resident_bytes,
         virtual_bytes: usage.virtual_bytes,
         cpu_seconds: usage.cpu.as_secs_f64(),
+        system_cpu_seconds: usage.system_cpu.as_secs_f64(),
         started_at_seconds: usage.started_at.as_secs_f64(),
         open_fds: files.count,
         max_fds: files.limit.unwrap_or(0),

@@ -73,8 +73,13 @@ impl Buckets {
 
     /// Interpolates within a bucket, as Prometheus does, but never beyond the longest duration. 0 if there are no durations.
     pub(super) fn percentile_nanos(&self, percent: u64, nanos_max: u64) -> u64 {
+        self.permille_nanos(10 * percent, nanos_max)
+    }
+
+    /// The same in thousandths.
+    pub(super) fn permille_nanos(&self, permille: u64, nanos_max: u64) -> u64 {
         let total: u128 = self.used().map(|(_, count)| u128::from(count)).sum();
-        let mut rank = (total * u128::from(percent)).div_ceil(100);
+        let mut rank = (total * u128::from(permille)).div_ceil(1000);
         for (bucket, count) in self.used() {
             if rank > u128::from(count) {
                 rank -= u128::from(count);

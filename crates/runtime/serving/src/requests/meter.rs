@@ -148,6 +148,16 @@ impl Meter {
         self.totals_by_blocking().values().sum()
     }
 
+    /// Of [`total`](Meter::total), only the count and the codes. It copies no histogram, so a port can afford it for each client.
+    pub fn counts(&self) -> Totals {
+        let (closed, mut counts) = (lock(&self.closed), Totals::default());
+        closed.values().for_each(|totals| counts.merge_counts(totals));
+        for stripe in &self.stripes {
+            lock(&stripe.0).values().for_each(|row| counts.merge_counts(&row.totals));
+        }
+        counts
+    }
+
     /// The totals since the start, by operation and by whether the requests blocked on purpose.
     pub fn totals_by_blocking(&self) -> BTreeMap<(usize, bool), Totals> {
         let closed = lock(&self.closed);

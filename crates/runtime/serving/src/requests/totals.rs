@@ -51,6 +51,11 @@ impl Totals {
         Duration::from_nanos(self.sums.buckets.percentile_nanos(percent, self.sums.nanos_max))
     }
 
+    /// The same in thousandths.
+    pub fn permille(&self, permille: u64) -> Duration {
+        Duration::from_nanos(self.sums.buckets.permille_nanos(permille, self.sums.nanos_max))
+    }
+
     /// How many took at most `bound`.
     ///
     /// # Panics
@@ -107,6 +112,12 @@ impl Totals {
         self.sums.merge(&other.sums);
         other.codes.iter().for_each(|(code, count)| *entry(&mut self.codes, code) += count);
         other.failures.iter().for_each(|(reason, count)| *entry(&mut self.failures, reason) += count);
+    }
+
+    /// Adds only the number of other requests, and their codes.
+    pub(super) fn merge_counts(&mut self, other: &Totals) {
+        self.sums.count = self.sums.count.saturating_add(other.sums.count);
+        other.codes.iter().for_each(|(code, count)| *entry(&mut self.codes, code) += count);
     }
 
     /// The requests that have ended since the same totals were `earlier`.
