@@ -22,6 +22,10 @@ const BRANCH_MAX: usize = 64;
 /// A narrower node is merged with a neighbour.
 const WIDTH_MIN: usize = 14;
 
+/// A leaf that is filled in order, as by a checkpoint or a restore, keeps this many keys when it is split, since no lower key will follow.
+/// The room that is left takes some later writes without another split.
+const KEPT_IN_ORDER: usize = 48;
+
 /// How many keys [`KeyTree::prefetch`] takes.
 pub(crate) const PREFETCH_MAX: usize = 16;
 
@@ -304,8 +308,9 @@ impl Child {
     fn split_if_full(&mut self) -> Option<(Name, Child)> {
         match &mut self.node {
             Node::Leaf(leaf) if self.len == LEAF_MAX => {
+                let kept = if leaf.is_filled_in_order() { KEPT_IN_ORDER } else { LEAF_MAX / 2 };
                 let pairs = Arc::make_mut(leaf).take_all();
-                self.fill_leaf(pairs)
+                self.fill_leaf(pairs, kept)
             }
             Node::Branch(branch) if branch.children.len() >= BRANCH_MAX => {
                 let Branch { bounds, children, .. } = Arc::make_mut(branch);
@@ -319,15 +324,14 @@ impl Child {
         }
     }
 
-    /// Becomes a leaf of `pairs`. If they would fill it, it returns the upper half, and its bound.
-    fn fill_leaf(&mut self, mut pairs: Vec<Pair>) -> Option<(Name, Child)> {
-        let half = pairs.len() / 2;
+    /// Becomes a leaf of `pairs`. If they would fill it, it returns those after the first `kept`, and their bound.
+    fn fill_leaf(&mut self, mut pairs: Vec<Pair>, kept: usize) -> Option<(Name, Child)> {
         let upper = (pairs.len() >= LEAF_MAX).then(|| {
-            let ((_, before), (key, first)) = (&pairs[half - 1], &pairs[half]);
+            let ((_, before), (key, first)) = (&pairs[kept - 1], &pairs[kept]);
             // A bound outlives its key, so it has the key's bytes only if it needs them.
             let bound =
                 Name::with_hash(if before.key_hash == first.key_hash { key } else { b"" }, first.key_hash);
-            (bound, Child::leaf(pairs.split_off(half)))
+            (bound, Child::leaf(pairs.split_off(kept)))
         });
         *self = Child::leaf(pairs);
         upper
@@ -374,9 +378,10 @@ impl Branch {
         let child = &mut self.children[at];
         let upper = match (&mut child.node, &mut next.node) {
             (Node::Leaf(left), Node::Leaf(right)) => {
-                let pairs =
+                let pairs: Vec<Pair> =
                     [left, right].into_iter().flat_map(|leaf| Arc::make_mut(leaf).take_all()).collect();
-                child.fill_leaf(pairs)
+                let half = pairs.len() / 2;
+                child.fill_leaf(pairs, half)
             }
             (Node::Branch(left), Node::Branch(right)) => {
                 *child = Child::branch(
@@ -437,6 +442,21 @@ mod tests {
                 }
             }
             clones.into_iter().for_each(|(tree, model)| assert_alike(tree, &model));
+        }
+    }
+
+    #[test]
+    fn keys_that_come_in_order_fill_their_leaves_and_can_be_removed() {
+        let (mut tree, mut model) = (KeyTree::default(), Tree::default());
+        let name = |number: u32| Name::with_hash(&number.to_be_bytes(), number << 16);
+        for number in 0..5_000 {
+            tree.insert(name(number).hash(), &name(number), Entry::new(Value::string(b""), None, number));
+            model.insert(name(number), number);
+        }
+        assert!((0..4_900).all(|rank| tree.leaf_of(rank).0.len() == KEPT_IN_ORDER));
+        assert_alike(tree.clone(), &model);
+        for number in (0..5_000).rev() {
+            assert_eq!(tree.remove(name(number).hash(), &name(number)).unwrap().usage, number);
         }
     }
 

@@ -10,6 +10,9 @@ use crate::store::relocation::Walk;
 /// A leaf is split when it has this many keys.
 pub(super) const LEAF_MAX: usize = 56;
 
+/// Random keys never make such a run.
+const ORDERED_RUN: usize = 8;
+
 const CHUNK_LEN: usize = 4;
 const SLOT_BITS: u32 = 6;
 const SLOT_MASK: u16 = (1 << SLOT_BITS) - 1;
@@ -117,6 +120,11 @@ impl Leaf {
             self.chunks[last / CHUNK_LEN] = None;
         }
         entry.expect("the index names used slots")
+    }
+
+    /// Whether its highest keys were the last to come, and came in order.
+    pub(super) fn is_filled_in_order(&self) -> bool {
+        (self.len.saturating_sub(ORDERED_RUN)..self.len).all(|rank| self.slot_of(rank) == rank)
     }
 
     /// Empties it, and returns the keys in order.
