@@ -82,7 +82,7 @@ def main() -> int:
     """Runs the pages. One that fails does not stop the others."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("pages", nargs="*", help="such as operating/members.md, or operating/recovery.md#mirror for one scene")
-    parser.add_argument("--program", action="append", default=[], metavar="NAME=FILE", help="a program to install on the machines")
+    parser.add_argument("--program", action="append", default=[], metavar="NAME=FILE", help="a program, or a directory of libraries, for the machines")
     parser.add_argument("--update", action="store_true", help="write each output that differs into its page")
     parser.add_argument("--verbose", action="store_true", help="also print the outputs that are right")
     options = parser.parse_args()

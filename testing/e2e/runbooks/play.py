@@ -8,6 +8,7 @@ import signal
 import subprocess
 import sys
 import time
+from itertools import pairwise
 from pathlib import Path
 
 import output
@@ -28,18 +29,23 @@ def prepare(root: Path, programs: dict[str, str]) -> None:
     shutil.copy(HERE / "scenes.sh", root)
     (root / "programs").mkdir()
     for name, path in programs.items():
-        (root / "programs" / name).touch()
+        if Path(path).is_dir():
+            (root / "programs" / name).mkdir()
+        else:
+            (root / "programs" / name).touch()
         subprocess.run(["mount", "--bind", "-o", "ro", path, root / "programs" / name], check=True)
-    (root / "production.sh").write_text(production_script())
+    cluster, user = production_scripts()
+    (root / "production.sh").write_text(cluster)
+    (root / "shop_user.sh").write_text(user)
     subprocess.run([root / "bin/machine", "network"], env={"SCENE": str(root), "PATH": "/usr/sbin:/usr/bin"}, check=True)
 
 
-def production_script() -> str:
-    """Returns the commands of the production guide up to its comment `cluster_is_ready`. Most scenes begin with them."""
+def production_scripts() -> tuple[str, str]:
+    """Returns the commands of the production guide up to its comment `cluster_is_ready`, and the next step, which creates its user."""
     script = ""
-    for step in page.scenes((REPOSITORY / "docs/operating/production.md").read_text())[0].steps[1:]:
+    for step, following in pairwise(page.scenes((REPOSITORY / "docs/operating/production.md").read_text())[0].steps[1:]):
         if step.block.text.strip() == "cluster_is_ready":
-            return script
+            return script, commands(following.block)
         script += commands(step.block)
     raise page.PageError("production.md has no comment `cluster_is_ready`")
 

@@ -26,6 +26,14 @@ single() {
     production "/^backup-/d; ${1:-}" 's/ n2=[^ ]* n3=[^ ]*//; s/ n2 n3//'
 }
 
+# The guide's user `shop`, with its token where the applications look for it.
+shop_user() {
+    local token
+    # shellcheck disable=SC1091
+    source "$SCENE/shop_user.sh"
+    export SHOP_TOKEN=$token
+}
+
 # A sed script that leaves authentication off.
 # shellcheck disable=SC2034
 WITHOUT_LOGINS='/^initial-root-hash-file/d'
@@ -218,6 +226,14 @@ work_in_doubt() {
     curl -sf $dtm/registerBranch -d "{$seat"', "branch_id": "01", "confirm": "service://seats/confirm", "cancel": "service://seats/cancel"}'
     althing snapshot save --all backup
     althing snapshot restore backup --keyspace system --replace
+}
+
+# HAProxy on this machine, with the reader's file and under the name that the reader has put into the certificates.
+load_balancer() {
+    echo 127.0.0.1 althing.example.com >>"$SCENE/hosts"
+    unit admin haproxy "haproxy -f $PWD/haproxy.cfg"
+    has_name() { openssl s_client -connect "$1:6379" -CAfile ca.pem -verify_hostname althing.example.com -verify_return_error; }
+    for host in n1 n2 n3 althing.example.com; do eventually has_name "$host"; done
 }
 
 # A member without TLS that goes by the name db1.

@@ -1,10 +1,11 @@
 """Quick tests, which start no server: the notation works, and the pages follow it."""
 
+import re
 import unittest
 
 import output
 import page
-from main import all_pages, files_of
+from main import DOCS, HERE, all_pages, files_of
 
 # Blocks that cannot run here. Raise a number only for a command that needs what the test machines lack.
 UNTESTED = {"operating/install.md": 2, "operating/kubernetes.md": 9, "migrating/applications.md": 1}
@@ -83,6 +84,14 @@ class Pages(unittest.TestCase):
                 untested = [block for text in texts for block in page.blocks(text) if "untested" in block.options]
                 self.assertTrue(scenes or name in UNTESTED)
                 self.assertLessEqual(len(untested), UNTESTED.get(name, 0))
+
+    def test_each_recipe_for_redis_and_memcached_is_run(self) -> None:
+        runner = (HERE.parent / "clients/recipes/main.py").read_text() + (HERE / "scenes.sh").read_text()
+        for name in ("migrating/applications.md", "services/redis.md", "services/clients.md"):
+            for block in page.blocks((DOCS / name).read_text()):
+                is_code = block.language not in ("heading", "scene", "test", "sh", "text")
+                if is_code and re.search("redis|memcache|sentinel|6379", block.text, re.IGNORECASE):
+                    self.assertTrue("file" in block.options and block.options["file"] in runner, f"{name}:{block.start + 1} is not run")
 
 
 if __name__ == "__main__":

@@ -139,7 +139,7 @@ fn sources() -> Vec<Vec<Row>> { vec![
         full("manual/book", 10 * S).calls(book::build).needs(&[MDBOOK]).guards("docs/"),
         full("manual/examples", 6 * MIN).runs("$e2e manual").scoped("", Change::examples).guards("crates/cli"),
         full("manual/runbooks", 40 * MIN).runs("$e2e runbooks").scoped("--released $latest", Change::runbooks)
-            .needs(&[Root, Micromamba]).guards("crates/cli admin crates/tools"),
+            .needs(&[Root, Micromamba, NPM]).guards("crates/cli admin crates/tools testing/e2e/clients/recipes"),
         full("manual/shuffled", 30 * MIN).runs("$e2e runbooks --shuffled 1,2,3")
             .needs(&[Root, Micromamba]).guards("init tls registry-gossip testing/e2e/runbooks"),
     ],

@@ -9,6 +9,7 @@ use cluster::tools::{self, Althing};
 use crate::registry::setup::conda_program;
 
 const UPGRADING: &str = "operating/upgrading.md";
+const APPLICATIONS: &str = "migrating/applications.md";
 
 /// Files that the pages need, and their Debian packages.
 const PACKAGES: [(&str, &str); 13] = [
@@ -30,6 +31,16 @@ const PACKAGES: [(&str, &str); 13] = [
 /// What `--shuffled` needs besides.
 const SHUFFLED_PACKAGES: [(&str, &str); 2] =
     [("/usr/bin/faketime", "faketime"), ("/usr/sbin/sshd", "openssh-server")];
+
+/// What the recipes of [`APPLICATIONS`] need besides.
+const RECIPE_PACKAGES: [(&str, &str); 4] = [
+    ("/usr/bin/php", "php-cli"),
+    ("/usr/bin/sidekiq", "ruby-sidekiq"),
+    ("/usr/sbin/haproxy", "haproxy"),
+    ("/usr/share/doc/php-redis", "php-redis"),
+];
+const RECIPE_NODE_PACKAGES: [&str; 3] = ["bullmq@6.9", "ioredis@6.2", "redis@6.4"];
+const RECIPE_PYTHON_PACKAGES: [&str; 4] = ["redis==8.2.1", "celery==5.7.*", "packaging", "pymemcache==4.0.0"];
 
 /// Options of the suite.
 #[derive(clap::Args)]
@@ -53,25 +64,29 @@ pub struct RunbooksOptions {
 /// A command fails, or prints something other than its page shows.
 pub fn run(althing: &Althing, options: &RunbooksOptions) -> anyhow::Result<()> {
     let is_shuffled = !options.shuffled.is_empty();
-    let upgrades = options.pages.is_empty() || options.pages.iter().any(|page| page.starts_with(UPGRADING));
-    ensure!(is_shuffled || !upgrades || options.released.is_some(), "{UPGRADING} needs --released");
-    for (file, package) in PACKAGES.into_iter().chain(SHUFFLED_PACKAGES.into_iter().filter(|_| is_shuffled)) {
-        if !Path::new(file).is_file() {
-            tools::install(&[package])?;
-        }
+    let runs = |name: &str| {
+        !is_shuffled && (options.pages.is_empty() || options.pages.iter().any(|page| page.starts_with(name)))
+    };
+    ensure!(!runs(UPGRADING) || options.released.is_some(), "{UPGRADING} needs --released");
+    install(&PACKAGES)?;
+    if is_shuffled {
+        install(&SHUFFLED_PACKAGES)?;
     }
     let etcd = tools::etcd()?;
-    let programs = [
+    let mut programs = vec![
         ("althing", althing.binary.clone()),
         ("consul", conda_program("consul")?),
         ("etcd", etcd.join("etcd")),
         ("etcdctl", etcd.join("etcdctl")),
         ("etcdutl", etcd.join("etcdutl")),
     ];
+    if runs(APPLICATIONS) {
+        programs.extend(programs_of_recipes()?);
+    }
     let status = Command::new("/usr/bin/python3")
         .arg("-B")
         .arg(tools::scripts_dir().join(if is_shuffled { "runbooks/shuffled.py" } else { "runbooks/main.py" }))
-        .args(programs.map(|(name, file)| format!("--program={name}={}", file.display())))
+        .args(programs.iter().map(|(name, file)| format!("--program={name}={}", file.display())))
         .args(options.released.iter().map(|file| format!("--program=released={}", file.display())))
         .args(options.update.then_some("--update"))
         .args(&options.pages)
@@ -79,5 +94,28 @@ pub fn run(althing: &Althing, options: &RunbooksOptions) -> anyhow::Result<()> {
         .status()
         .context("cannot start python3")?;
     ensure!(status.success(), "the runbooks ended with {status}");
+    Ok(())
+}
+
+/// The machines hide `/usr/local/bin` and the home directories, so they get Node.js and the libraries as programs.
+fn programs_of_recipes() -> anyhow::Result<[(&'static str, PathBuf); 4]> {
+    install(&RECIPE_PACKAGES)?;
+    let node = tools::run(Command::new("node").args(["--print", "process.execPath"]))?;
+    let python = tools::system_python_with("python-recipes", &RECIPE_PYTHON_PACKAGES)?;
+    let environment = python.ancestors().nth(2).context("an interpreter lies in its environment's `bin`")?;
+    Ok([
+        ("node", node.trim_end().into()),
+        ("node_modules", tools::node_modules_with(&RECIPE_NODE_PACKAGES)?.join("node_modules")),
+        ("recipe-python", environment.to_owned()),
+        ("recipes", tools::scripts_dir().join("clients/recipes")),
+    ])
+}
+
+fn install(packages: &[(&str, &str)]) -> anyhow::Result<()> {
+    for (file, package) in packages {
+        if !Path::new(file).exists() {
+            tools::install(&[package])?;
+        }
+    }
     Ok(())
 }
