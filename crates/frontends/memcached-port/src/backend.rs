@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use keyspaces::{Keyspace, Keyspaces};
 use redis_machine::memcached::{self, Action, Batch, Operation, Reply, Status};
-use redis_machine::{ClientId, DbKey, Request, Rights};
-use redis_store::{Company, Label, Link, LocalState, MODEL, Mode, RedisModel, Summary};
+use redis_machine::{ClientId, DbKey, Outcome, Request, Rights};
+use redis_store::{Company, Gauges, Label, Link, LocalState, MODEL, Mode, RedisModel, Summary};
 use service_kit::Host;
 use serving::FairShare;
 use serving::lifecycle::RoundTime;
@@ -185,8 +185,28 @@ impl Backend {
         RedisModel::size_option(&self.keyspaces, KEYSPACE, RedisModel::ITEM_BYTES_OPTION)
     }
 
-    pub(crate) async fn summary(&self) -> Result<Summary, Unavailable> {
-        self.link().await?.summary(ClientId::default()).await.map_err(Unavailable::of)
+    pub(crate) async fn summary(&self) -> Result<(Summary, Gauges), Unavailable> {
+        let link = self.link().await?;
+        let summary = link.summary(ClientId::default()).await.map_err(Unavailable::of)?;
+        // A host of the last release does not know this query.
+        let gauges = link.gauges().await.unwrap_or_else(|_| Gauges::estimated_from(&summary));
+        Ok((summary, gauges))
+    }
+
+    /// Runs a request that only reads. It counts as no use of an item.
+    pub(crate) async fn read(&self, mut request: Request) -> Result<Outcome, Unavailable> {
+        budget::withdrawal::admit().map_err(Unavailable::of)?;
+        self.link().await?.run(&mut request, Mode::Read).await.map_err(Unavailable::of)
+    }
+
+    /// The port that this member tells clients to use.
+    pub(crate) fn advertised_port(&self) -> Option<u16> {
+        let catalog = self.keyspaces.catalog();
+        let own = catalog
+            .addresses()
+            .iter()
+            .find(|it| it.listener == KEYSPACE && it.member.0 == self.host.member_id())?;
+        own.address.rsplit_once(':')?.1.parse().ok()
     }
 
     async fn link(&self) -> Result<Arc<Link>, Unavailable> {

@@ -19,6 +19,8 @@ pub(crate) enum Command<F> {
     Say(Bytes),
     /// With the name of a group, or empty.
     Stats(Bytes, F),
+    /// `lru_crawler metadump`, which only the text protocol has.
+    Dump(F),
     LogIn {
         user: String,
         password: String,
@@ -65,6 +67,11 @@ pub(crate) trait Protocol: Default + Send {
     /// What an operation counts as, once it has ended with `status`.
     fn class_of(operation: &Operation, _format: &Self::Format, _status: Option<Status>) -> Class {
         Class::of(&operation.action)
+    }
+
+    /// Whether it is one of the text protocol's meta commands.
+    fn is_meta(_format: &Self::Format) -> bool {
+        false
     }
 
     /// Whether `decode` has more commands without more input.

@@ -20,6 +20,8 @@ use sim_hooks::{knob, reached};
 
 use crate::backend::{Backend, KEYSPACE, Tracing, Unavailable};
 use crate::command::{Command, LoneGet, Protocol};
+use crate::dump::Dump;
+use crate::report;
 use crate::stats::{Call, Class, Ending};
 
 /// What the output keeps of its room once it has been sent.
@@ -217,6 +219,9 @@ impl<'c, P: Protocol> Connection<'c, P> {
                         return Ok(self.fail(&format, &Unavailable::of("the operation was not run")));
                     };
                     self.log_access(&operation, &reply);
+                    if P::is_meta(&format) {
+                        self.backend.stats.meta_commands.add(1);
+                    }
                     if P::hides_refusal(&format, &reply) {
                         return Ok(self.fail(&format, &Unavailable::of("out of memory storing object")));
                     }
@@ -230,15 +235,22 @@ impl<'c, P: Protocol> Connection<'c, P> {
                         self.output.extend_from_slice(end);
                     }
                 }
-                Command::Stats(group, format) => match self.backend.summary().await {
-                    Ok(summary) => {
-                        let lines = self.backend.stats.lines(&group, &summary, self.backend.item_bytes());
-                        P::write_stats(&format, lines.as_deref(), &mut self.output);
+                Command::Stats(group, format) => {
+                    match Box::pin(report::lines(self.backend, self.peer, &group)).await {
+                        Ok(lines) => P::write_stats(&format, lines.as_deref(), &mut self.output),
+                        Err(error) => return Ok(self.fail(&format, &error)),
                     }
-                    Err(error) => return Ok(self.fail(&format, &error)),
-                },
+                }
+                Command::Dump(format) => {
+                    if let Err(error) = Box::pin(self.dump(rights.clone())).await? {
+                        return Ok(self.fail(&format, &error));
+                    }
+                }
                 Command::LogIn { user, password, format } => match self.log_in(&user, password).await {
-                    Ok(is_accepted) => P::write_login(&format, is_accepted, &mut self.output),
+                    Ok(is_accepted) => {
+                        self.backend.stats.count_login(is_accepted);
+                        P::write_login(&format, is_accepted, &mut self.output);
+                    }
                     Err(error) => return Ok(self.fail(&format, &error)),
                 },
             }
@@ -247,6 +259,26 @@ impl<'c, P: Protocol> Connection<'c, P> {
             }
         }
         Ok(Flow::Continue)
+    }
+
+    /// Sends each page before it reads the next, so a dump holds little memory.
+    async fn dump(&mut self, rights: Option<Rights>) -> io::Result<Result<(), Unavailable>> {
+        let mut dump = Dump::new(rights);
+        loop {
+            if let Err(error) = self.users.accounts().check_contact() {
+                return Ok(Err(Unavailable::of(error)));
+            }
+            match dump.next_page(self.backend, &mut self.output).await {
+                Ok(Some(keys)) => self.users.access_log().read(self.as_logged(), b"", keys as _),
+                Ok(None) => break,
+                Err(error) => return Ok(Err(error)),
+            }
+            self.flush().await?;
+            // A local replica answers without waiting, so nothing else would give other connections a turn.
+            tokio::task::yield_now().await;
+        }
+        self.output.extend_from_slice(b"END\r\n");
+        Ok(Ok(()))
     }
 
     /// As [`Backend::run`], unless the client gives up on a write while there is no leader, in a long queue, or during a pause.

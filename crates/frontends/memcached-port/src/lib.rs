@@ -11,9 +11,11 @@ mod backend;
 mod binary;
 mod command;
 mod connection;
+mod dump;
 #[cfg(development)]
 pub mod fuzzing;
 mod quiet_writes;
+mod report;
 mod server;
 mod stats;
 #[cfg(test)]

@@ -10,7 +10,7 @@ use serving::health::Report;
 use serving::prometheus::{Collector, Text as Page};
 use serving::requests::Client;
 use serving::routes::Pending;
-use serving::{ConnectionDriver, Handler, Peer, Shutdown, Stream};
+use serving::{ConnectionDriver, Handler, Peer, Shutdown, Stream, Traffic};
 use tokio::io::AsyncReadExt;
 
 use crate::backend::Backend;
@@ -38,6 +38,11 @@ impl Memcached {
     #[must_use]
     pub fn until(&self, shutdown: Shutdown) -> Memcached {
         Memcached(self.0.clone(), shutdown)
+    }
+
+    /// What its acceptor must count bytes in, for `stats`.
+    pub fn traffic(&self) -> Arc<Traffic> {
+        self.0.stats.traffic.clone()
     }
 
     async fn serve_client(self, stream: Box<dyn Stream>, peer: Peer) {
@@ -91,6 +96,7 @@ impl Collector for Memcached {
 
 impl Handler for Memcached {
     fn refusal(&self, _cause: &str) -> String {
+        self.0.stats.rejected_connections.add(1);
         "ERROR Too many open connections\r\n".to_owned()
     }
 

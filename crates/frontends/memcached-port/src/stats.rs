@@ -1,4 +1,4 @@
-//! This member's record of its operations, and what `stats` and `/metrics` derive from it.
+//! This member's record of its operations, and the counts that `stats` and `/metrics` derive from it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use metrics::Counter;
 use redis_machine::memcached::{Action, Status};
-use redis_store::{Summary, unix_ms};
+use serving::Traffic;
 use serving::failures::{Reason, RequestKind};
 use serving::health::Report;
 use serving::prometheus::Text;
@@ -14,9 +14,6 @@ use serving::requests::{Client, Meter, Record, Totals};
 use trace_spans::TraceId;
 
 use crate::backend::KEYSPACE;
-use crate::command::VERSION;
-
-pub(crate) type Lines = Vec<(&'static str, String)>;
 
 const OUT_OF_MEMORY: Reason = Reason::failure("out of memory", "raise the keyspace's limit, or let it evict");
 const NOT_NUMERIC: Reason = Reason::mistake("the value is not a number");
@@ -84,6 +81,11 @@ pub(crate) struct Stats {
     started: Instant,
     pub connections: Counter,
     pub connections_total: Counter,
+    pub rejected_connections: Counter,
+    pub meta_commands: Counter,
+    logins: Counter,
+    failed_logins: Counter,
+    pub traffic: Arc<Traffic>,
     meter: Arc<Meter>,
 }
 
@@ -100,6 +102,12 @@ impl Call {
 impl Results {
     fn of(&self, class: Class, code: u16) -> u64 {
         self.0.get(&(class as usize)).map_or(0, |totals| totals.with_code(|found| found == code))
+    }
+
+    /// The operations of any class that have failed for `reason`.
+    fn failed_with(&self, reason: Reason) -> u64 {
+        let failures = self.0.values().flat_map(Totals::failures);
+        failures.filter(|(found, _)| *found == reason).map(|(_, count)| count).sum()
     }
 
     fn answered(&self, class: Class) -> u64 {
@@ -133,6 +141,11 @@ impl Stats {
             started: Instant::now(),
             connections: Counter::default(),
             connections_total: Counter::default(),
+            rejected_connections: Counter::default(),
+            meta_commands: Counter::default(),
+            logins: Counter::default(),
+            failed_logins: Counter::default(),
+            traffic: Arc::default(),
             meter: Meter::new("memcached", Some(KEYSPACE), CLASSES.map(|(_, label)| label.to_owned()).into()),
         }
     }
@@ -168,46 +181,35 @@ impl Stats {
         });
     }
 
-    /// The answer to `stats GROUP`; `None` for a group that does not exist.
-    pub(crate) fn lines(&self, group: &[u8], summary: &Summary, item_bytes: Option<usize>) -> Option<Lines> {
-        let limit = summary.settings.text("maxmemory").to_owned();
-        match group {
-            b"" => Some(self.general(summary, limit)),
-            b"settings" => Some(vec![
-                ("maxbytes", limit),
-                ("item_size_max", item_bytes.unwrap_or(1 << 20).to_string()),
-                ("evictions", "on".to_owned()),
-                ("cas_enabled", "yes".to_owned()),
-            ]),
-            // There are no slabs. Monitoring tools ask for these all the same.
-            b"items" | b"slabs" | b"cachedump" => Some(Vec::new()),
-            _ => None,
-        }
+    pub(crate) fn count_login(&self, is_accepted: bool) {
+        self.logins.add(1);
+        self.failed_logins.add((!is_accepted).into());
     }
 
-    fn general(&self, summary: &Summary, limit: String) -> Lines {
+    /// The lines of `stats` that count this member's connections and operations.
+    pub(crate) fn counts(&self) -> Vec<(&'static str, u64)> {
         let results = Results(self.meter.totals());
         let total = |class| results.answered(class);
-        let keyspace = &summary.statistics;
-        let mut lines = vec![("version", VERSION.to_owned()), ("limit_maxbytes", limit)];
-        let numbers = [
-            ("pid", std::process::id().into()),
+        let mut lines = vec![
             ("uptime", self.started.elapsed().as_secs()),
-            ("time", unix_ms().unsigned_abs() / 1000),
-            ("pointer_size", usize::BITS.into()),
             ("curr_connections", self.connections.get()),
+            ("connection_structures", self.connections.get()),
             ("total_connections", self.connections_total.get()),
+            ("rejected_connections", self.rejected_connections.get()),
+            ("bytes_read", self.traffic.received_bytes.get()),
+            ("bytes_written", self.traffic.sent_bytes.get()),
+            ("auth_cmds", self.logins.get()),
+            ("auth_errors", self.failed_logins.get()),
             ("cmd_get", total(Class::Get)),
             ("cmd_set", total(Class::Set) + total(Class::Cas)),
             ("cmd_flush", total(Class::Flush)),
             ("cmd_touch", total(Class::Touch)),
+            ("cmd_meta", self.meta_commands.get()),
             ("cas_badval", results.of(Class::Cas, REFUSED)),
-            ("bytes", keyspace.used_memory),
-            ("curr_items", keyspace.keys[0].0 as u64),
+            ("store_too_large", results.failed_with(TOO_LARGE)),
+            ("store_no_memory", results.failed_with(OUT_OF_MEMORY)),
             ("total_items", results.of(Class::Set, DONE) + results.of(Class::Cas, DONE)),
-            ("evictions", keyspace.counters.evicted),
         ];
-        lines.extend(numbers.map(|(name, number)| (name, number.to_string())));
         for (class, hits, misses) in [
             (Class::Get, "get_hits", "get_misses"),
             (Class::Touch, "touch_hits", "touch_misses"),
@@ -216,10 +218,7 @@ impl Stats {
             (Class::Increment, "incr_hits", "incr_misses"),
             (Class::Decrement, "decr_hits", "decr_misses"),
         ] {
-            lines.extend([
-                (hits, results.of(class, DONE).to_string()),
-                (misses, results.of(class, MISSED).to_string()),
-            ]);
+            lines.extend([(hits, results.of(class, DONE)), (misses, results.of(class, MISSED))]);
         }
         lines
     }

@@ -159,6 +159,7 @@ fn summary<P: Protocol>(data: &[u8], needs_login: bool) -> Vec<String> {
         Command::Run(operation, _) => format!("{operation:?}"),
         Command::Say(bytes) => String::from_utf8_lossy(&bytes).trim_end().to_owned(),
         Command::Stats(..) => "stats".to_owned(),
+        Command::Dump(_) => "dump".to_owned(),
         Command::LogIn { user, password, .. } => format!("log in {user}: {password}"),
         Command::Close => "close".to_owned(),
     };

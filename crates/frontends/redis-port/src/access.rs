@@ -129,6 +129,10 @@ impl Login {
         &self.caller
     }
 
+    pub(crate) fn peer(&self) -> &Peer {
+        &self.peer
+    }
+
     pub(crate) fn rights(&self) -> Option<&Rights> {
         if let Grant::Some(rights) = &self.grant { Some(rights) } else { None }
     }

@@ -11,6 +11,7 @@ use trace_spans::Span;
 
 use crate::batches::propose;
 use crate::client_limits::ClientLimits;
+use crate::commands::config;
 use crate::delivery::{deliver_messages, fail, flush};
 use crate::meter::{Call, Ending};
 use crate::pipeline::{Step, Transaction, is_subscription, may_write};
@@ -152,6 +153,9 @@ fn admit(session: &Session, spec: &'static Spec, args: &[&[u8]]) -> Result<Admit
         budget::withdrawal::admit().map_err(|withdrawn| Error::with_code("CLUSTERDOWN", withdrawn))?;
     }
     redis_store::admit_command(&session.hub.name, spec).map_err(|cause| Error::with_code("OOM", cause))?;
+    if spec.name == "config|set" {
+        config::admit_set(session, args)?;
+    }
     if matches!(spec.name, "flushall" | "flushdb") {
         redis_store::note_flush(session.id(), &session.login.user());
     }
@@ -234,7 +238,7 @@ fn enqueue(session: &mut Session, Admitted { spec, slot }: Admitted, args: &[&[u
     session.tracking.next = None;
     session.hub.feed_monitors(&session.client, session.db, args);
     session.pipeline.shard = Some(shard_of(session, slot).unwrap_or(0));
-    session.pipeline.commands.push(args);
+    session.pipeline.commands.push(&config::for_shards(spec, args));
     session.pipeline.is_known_to_write |= spec.always_needs_log(args);
     // A subscription's confirmation is a push, which `CLIENT REPLY` does not withhold.
     let is_muted = session.is_muted && (session.has_dropped_write || !is_subscription(spec));
@@ -292,20 +296,20 @@ fn make_room(transaction: &mut Transaction, args: &[&[u8]], limits: &ClientLimit
 fn add_to(transaction: &mut Transaction, spec: &'static Spec, args: &[&[u8]], sent_bytes: usize) {
     transaction.specs.push(spec);
     transaction.sizes.push(sent_bytes);
-    if spec.route() == Route::FrontEnd {
+    if spec.route() == Route::FrontEnd && !config::is_answered_by_shard(spec, args) {
         // The machine only leaves a gap for its reply, so no password needs to enter the log.
-        if ["acl|", "module|", "sentinel|ckquorum", "sentinel|myid", "client|no-touch"]
+        if ["acl|", "cluster|", "config|", "memory|", "module|", "sentinel|", "client|no-touch"]
             .iter()
             .any(|it| spec.name.starts_with(it))
         {
-            // The machine lacks some of these, at least in older versions, and would leave no gap.
+            // The machine lacks some of these, at least in older versions, or answers them itself, and would leave no gap.
             transaction.commands.push(&[&b"acl"[..], &b"whoami"[..]][..]);
         } else {
             transaction.commands.push(&redacted(args));
         }
         transaction.deferred.push(args);
     } else {
-        transaction.commands.push(args);
+        transaction.commands.push(&config::for_shards(spec, args));
     }
 }
 

@@ -11,6 +11,7 @@ use serving::requests::{Client, Meter, Record, Totals};
 use trace_spans::{Span, TraceId};
 use types::sync::lock;
 
+use crate::statistics::Count;
 use crate::unknown_commands::UnknownCommands;
 
 /// Scripts can make up error codes, so only this many are counted apart. The others count as `ERR`.
@@ -34,7 +35,19 @@ pub(crate) struct CommandMeter {
     error_codes: Mutex<Vec<String>>,
     /// The totals at the last `CONFIG RESETSTAT`.
     baseline: Mutex<BTreeMap<(usize, bool), Totals>>,
+    /// Their sums.
+    baseline_counts: Mutex<Totals>,
     pub(crate) unknown: UnknownCommands,
+    pub(crate) denials: Denials,
+}
+
+/// What was denied since `CONFIG RESETSTAT`.
+#[derive(Debug, Default)]
+pub(crate) struct Denials {
+    pub(crate) logins: Count,
+    pub(crate) commands: Count,
+    pub(crate) keys: Count,
+    pub(crate) channels: Count,
 }
 
 /// A command that has ended, or a run of successful commands of one name.
@@ -120,6 +133,22 @@ impl<'a> Call<'a> {
     }
 }
 
+impl Denials {
+    fn note(&self, error: &[u8]) {
+        let mentions = |word: &[u8]| error.windows(word.len()).any(|part| part == word);
+        if error.starts_with(b"WRONGPASS") {
+            self.logins.add(1);
+        } else if error.starts_with(b"NOPERM") {
+            let kind = match (mentions(b"' command"), mentions(b" channel"), mentions(b" key")) {
+                (false, true, _) => &self.channels,
+                (false, false, true) => &self.keys,
+                _ => &self.commands,
+            };
+            kind.add(1);
+        }
+    }
+}
+
 impl CommandMeter {
     pub(crate) fn new(keyspace: &str) -> CommandMeter {
         let names = table().specs().iter().map(|spec| spec.name).chain([UNKNOWN]);
@@ -127,7 +156,9 @@ impl CommandMeter {
             meter: Meter::new(redis_store::MODEL, Some(keyspace), names.map(str::to_owned).collect()),
             error_codes: Mutex::new(FIRST_ERROR_CODES.map(str::to_owned).into()),
             baseline: Mutex::default(),
+            baseline_counts: Mutex::default(),
             unknown: UnknownCommands::default(),
+            denials: Denials::default(),
         }
     }
 
@@ -185,6 +216,9 @@ impl CommandMeter {
 
     #[cold]
     fn code_of(&self, ending: Ending<'_>) -> u16 {
+        if let Ending::Failed(error) | Ending::Refused(error) = ending {
+            self.denials.note(error);
+        }
         match ending {
             Ending::Succeeded => 0,
             Ending::Failed(error) => self.number_of(error),
@@ -224,7 +258,17 @@ impl CommandMeter {
         figures
     }
 
+    /// The same with all commands taken as unknown ones, and without times. That is much cheaper, and has the same sums.
+    pub(crate) fn sums_since_reset(&self) -> Figures {
+        let baseline = lock(&self.baseline_counts);
+        let totals = [((operation(None), false), self.meter.counts().since(&baseline))].into();
+        Figures { totals, error_codes: lock(&self.error_codes).clone() }
+    }
+
     pub(crate) fn reset(&self) {
+        let Denials { logins, commands, keys, channels } = &self.denials;
+        [logins, commands, keys, channels].into_iter().for_each(|count| count.set(0));
+        *lock(&self.baseline_counts) = self.meter.counts();
         *lock(&self.baseline) = self.meter.totals_by_blocking();
     }
 
@@ -309,10 +353,15 @@ impl Figures {
         figures
     }
 
+    /// The calls of a command that did not wait on purpose, if there were any.
+    pub(crate) fn timed(&self, spec: &Spec) -> Option<&Totals> {
+        self.totals.get(&(spec.index, false)).filter(|totals| totals.count() > 0)
+    }
+
     /// For each power of two, in microseconds, at which more calls had ended: that time, and the calls up to there.
     pub(crate) fn histogram(&self, spec: &Spec) -> Vec<(u64, u64)> {
         let calls = self.of(spec).calls;
-        let timed = self.totals.get(&(spec.index, false));
+        let timed = self.timed(spec);
         let mut buckets = Vec::new();
         for power in 0..=POWER_MAX {
             let bound = Duration::from_micros(1 << power);
@@ -356,12 +405,14 @@ mod tests {
         assert_eq!(figures.histogram(pop), [(1, 1), (2, 2), (8, 3)]);
         assert_eq!(Vec::from_iter(figures.errors()), [("ERR", 1), ("NOAUTH", 1), ("WRONGTYPE", 1)]);
         assert_eq!((figures.calls(), figures.error_replies(), figures.time()), (3, 3, micros(9)));
+        assert_eq!(meter.sums_since_reset().errors(), figures.errors());
 
         meter.reset();
         record(&meter, Call::answered(pop, 9, b"*2", micros(3)));
         let figures = meter.since_reset();
         assert_eq!(figures.of(pop), CommandFigures { calls: 1, rejected: 0, failed: 0, time: micros(3) });
         assert_eq!((figures.histogram(pop), figures.errors().len()), (vec![(4, 1)], 0));
+        assert_eq!((meter.sums_since_reset().calls(), meter.sums_since_reset().error_replies()), (1, 0));
         assert_eq!(meter.since_start().calls(), 4);
     }
 

@@ -11,6 +11,7 @@ use serving::lifecycle::RoundTime;
 use sim_hooks::knob;
 
 use crate::batches::{Failure, execute};
+use crate::commands::config;
 use crate::delivery::{deliver_invalidations, fail, fail_traced};
 use crate::moves::{PAUSE_MAX, WAIT_MAX, follow_layout};
 use crate::pipeline::{is_subscription, may_write};
@@ -222,7 +223,7 @@ async fn gather(
     out: &mut Output,
 ) -> std::result::Result<Attempt, Failure> {
     let (mut commands, mut replies) = (Commands::default(), Vec::new());
-    commands.push(args);
+    commands.push(&config::for_shards(spec, args));
     for round in rounds(shards) {
         for (shard, outcome) in round.iter().zip(run_round(session, round, &commands, mode_of(spec)).await) {
             let outcome = outcome?;

@@ -33,8 +33,21 @@ pub(crate) struct Tracker {
     readers: HashMap<Bytes, Vec<u64>>,
     /// The length of those keys together.
     key_bytes: usize,
+    /// The readers of all keys together.
+    items: usize,
+    /// The prefixes of all clients together.
+    prefixes: usize,
     /// For each client whose scripts are under way.
     during_scripts: BTreeMap<u64, RecentChanges>,
+}
+
+/// How much is tracked.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct TrackedSize {
+    pub(crate) keys: usize,
+    /// Pairs of a key and a client.
+    pub(crate) items: usize,
+    pub(crate) prefixes: usize,
 }
 
 #[derive(Debug, Default)]
@@ -56,14 +69,22 @@ impl RecentChanges {
 }
 
 impl Tracker {
+    /// Begins to track for a client, or changes its options.
+    pub(crate) fn set_options(&mut self, client: u64, options: TrackingOptions) {
+        self.prefixes += options.prefixes.len();
+        self.prefixes -= self.clients.insert(client, options).map_or(0, |old| old.prefixes.len());
+    }
+
     pub(crate) fn note_read(&mut self, client: u64, key: &[u8]) {
         let readers = self.readers.entry(Bytes::copy_from_slice(key)).or_insert_with(|| {
             self.key_bytes += key.len();
             Vec::new()
         });
         if !readers.contains(&client) {
+            self.items -= readers.len();
             readers.retain(|other| self.clients.contains_key(other));
             readers.push(client);
+            self.items += readers.len();
         }
     }
 
@@ -94,16 +115,15 @@ impl Tracker {
     }
 
     pub(crate) fn forget(&mut self, client: u64) {
-        self.clients.remove(&client);
+        self.prefixes -= self.clients.remove(&client).map_or(0, |old| old.prefixes.len());
         self.during_scripts.remove(&client);
         if self.clients.is_empty() {
-            (self.readers, self.key_bytes) = (HashMap::new(), 0);
+            (self.readers, self.key_bytes, self.items) = (HashMap::new(), 0, 0);
         }
     }
 
-    /// The number of tracked keys, and of pairs of a key and a client.
-    pub(crate) fn size(&self) -> (usize, usize) {
-        (self.readers.len(), self.readers.values().map(Vec::len).sum())
+    pub(crate) fn size(&self) -> TrackedSize {
+        TrackedSize { keys: self.readers.len(), items: self.items, prefixes: self.prefixes }
     }
 
     /// What follows from changes to keys, each with the local client that made it.
@@ -140,7 +160,7 @@ impl Tracker {
     }
 
     pub(crate) fn flushed(&mut self) -> Vec<Invalidation> {
-        (self.readers, self.key_bytes) = (HashMap::new(), 0);
+        (self.readers, self.key_bytes, self.items) = (HashMap::new(), 0, 0);
         self.clients.keys().map(|id| (*id, None)).collect()
     }
 
@@ -162,7 +182,9 @@ impl Tracker {
     }
 
     fn take_readers(&mut self, key: &[u8]) -> Vec<u64> {
-        self.readers.remove(key).inspect(|_| self.key_bytes -= key.len()).unwrap_or_default()
+        let readers = self.readers.remove(key).inspect(|_| self.key_bytes -= key.len()).unwrap_or_default();
+        self.items -= readers.len();
+        readers
     }
 }
 
@@ -171,6 +193,22 @@ mod tests {
     use super::*;
 
     const CLIENT: u64 = 1;
+
+    #[test]
+    fn the_size_follows_reads_changes_and_clients_that_leave() {
+        let mut tracker = Tracker::default();
+        tracker.set_options(1, TrackingOptions::default());
+        tracker.set_options(2, TrackingOptions::default());
+        tracker.set_options(3, TrackingOptions { prefixes: vec!["p".into()], ..TrackingOptions::default() });
+        [(1, b"a"), (2, b"a"), (2, b"a"), (2, b"b")]
+            .into_iter()
+            .for_each(|(id, key)| tracker.note_read(id, key));
+        assert_eq!(tracker.size(), TrackedSize { keys: 2, items: 3, prefixes: 1 });
+
+        tracker.changed(&[(&"a".into(), None)]);
+        tracker.forget(3);
+        assert_eq!(tracker.size(), TrackedSize { keys: 1, items: 1, prefixes: 0 });
+    }
 
     #[test]
     fn a_key_that_a_script_read_is_invalidated_whether_it_changes_before_or_after_the_reply() {
@@ -194,7 +232,7 @@ mod tests {
 
     fn during_script() -> Tracker {
         let mut tracker = Tracker::default();
-        tracker.clients.insert(CLIENT, TrackingOptions::default());
+        tracker.set_options(CLIENT, TrackingOptions::default());
         tracker.begin_scripts(CLIENT);
         tracker
     }

@@ -7,6 +7,7 @@ use crate::limits::DATABASES;
 use crate::memcached::{Item, Reply, Status};
 use crate::reader::Statistics;
 use crate::request::{Event, EventKind, Outcome, Refusal};
+use crate::script_calls::ScriptCalls;
 use crate::script_reads::ScriptReads;
 use crate::state::Counters;
 
@@ -80,6 +81,7 @@ impl Wire for Outcome {
             misses: Wire::decode(input)?,
             used: Wire::decode(input)?,
             script_reads: ScriptReads::UNKNOWN,
+            script_calls: ScriptCalls::default(),
             memcached: Wire::decode(input)?,
         })
     }

@@ -53,6 +53,7 @@ pub(crate) fn run_batch(
     outcome.hits = cx.caller.hits.get();
     outcome.misses = cx.caller.misses.get();
     outcome.script_reads = cx.caller.script_reads.take();
+    outcome.script_calls = cx.caller.script_calls.take();
 }
 
 /// Runs steps until one blocks or is refused, and notes in `ends` where each reply ends.

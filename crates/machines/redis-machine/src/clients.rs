@@ -133,6 +133,14 @@ impl Clients {
         self.size
     }
 
+    pub(crate) fn watched_key_count(&self) -> usize {
+        self.watchers.len()
+    }
+
+    pub(crate) fn blocking_key_count(&self) -> usize {
+        self.queues.len()
+    }
+
     pub(crate) fn size_of(&self, client: ClientId) -> u64 {
         self.sessions.get(&client).map_or(0, |session| session.size)
     }

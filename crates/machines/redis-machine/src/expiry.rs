@@ -59,6 +59,7 @@ fn expire(cx: &mut Context<'_>, key: &[u8], fields_max: usize, named: &[&[u8]]) 
         return 0;
     }
     let (is_emptied, mut count) = (entry.has_only_expired_fields(now_ms), 1);
+    let fields_before = field_count(cx, key);
     if is_emptied {
         cx.discard(key);
         cx.replicate_touched();
@@ -68,12 +69,20 @@ fn expire(cx: &mut Context<'_>, key: &[u8], fields_max: usize, named: &[&[u8]]) 
         // Earlier versions remove them all, and count the hash as one.
         remove_fields(cx, key, usize::MAX, &[]);
     }
+    cx.state.expired_fields += (fields_before - field_count(cx, key)) as u64;
     cx.invalidate(key, None);
     cx.notify(Class::Hash, "hexpired", key);
     if is_emptied {
         cx.notify(Class::Generic, "del", key);
     }
     count
+}
+
+fn field_count(cx: &Context<'_>, key: &[u8]) -> usize {
+    match cx.view().database().get(key).map(|entry| &entry.value) {
+        Some(Value::Hash(hash)) => hash.len(),
+        _ => 0,
+    }
 }
 
 fn remove_fields(cx: &mut Context<'_>, key: &[u8], limit: usize, named: &[&[u8]]) -> usize {

@@ -44,6 +44,7 @@ mod lua;
 mod machine;
 pub mod memcached;
 mod number;
+mod occupancy;
 mod outbox;
 mod output;
 mod rdb;
@@ -54,6 +55,7 @@ mod request;
 pub mod reshard;
 mod rights;
 mod script_cache;
+mod script_calls;
 mod script_reads;
 mod sentinel_rights;
 mod settings;
@@ -78,6 +80,7 @@ pub use glob::Glob;
 pub use long_script::{HoldStatus, LongScript, SCRIPT_LEASE_MS, ScriptRun, ScriptStep};
 pub use machine::Machine;
 pub use number::parse_i64;
+pub use occupancy::Occupancy;
 pub use output::Output;
 pub use rdb::{
     Comparison, Difference, DumpedKey, Export, FollowerSnapshot, Import, Part, Parts, PartsWriter,
@@ -93,6 +96,7 @@ pub use request::{
     Batch, ClientId, Commands, Cursor, DbKey, Event, EventKind, Origin, Outcome, Refusal, Request,
 };
 pub use rights::{Access, CommandRights, KeyRange, Rights};
+pub use script_calls::ScriptCalls;
 pub use script_reads::ScriptReads;
 pub use settings::Settings;
 pub use slot::{SLOT_SHIFT, SLOTS, ShardPosition, slot_of};

@@ -157,6 +157,7 @@ impl StateMachine for Machine {
             self.effects.outbox.finish_request(outcome);
         }
         finish_recording(backlog, &mut self.effects);
+        state.peak_bytes = state.peak_bytes.max(state.used_memory());
         self.shared.publish_sequence(self.effects.outbox.sequence());
         self.shared.publish_used_memory(&state);
         self.unsharing.after_writes(&state);

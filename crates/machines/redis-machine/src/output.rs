@@ -185,7 +185,8 @@ impl Output {
         }
     }
 
-    pub(crate) fn double(&mut self, number: f64) {
+    /// A floating-point number.
+    pub fn double(&mut self, number: f64) {
         let text = self.notation.format(number);
         if self.is_resp3 { self.line(b',', text.as_bytes()) } else { self.text(&text) }
     }

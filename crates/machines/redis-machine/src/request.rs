@@ -11,6 +11,7 @@ use crate::rdb::Import;
 use crate::reader::large_values::LargeValues;
 use crate::reshard::Step;
 use crate::rights::Rights;
+use crate::script_calls::ScriptCalls;
 use crate::script_reads::ScriptReads;
 use crate::slot::ShardPosition;
 
@@ -421,6 +422,8 @@ pub struct Outcome {
     pub used: Vec<DbKey>,
     /// The keys that scripts read. They are not part of an outcome's encoding, which earlier versions must decode.
     pub script_reads: ScriptReads,
+    /// The commands that scripts called, if the replica [reports](crate::StateGuard::report_script_calls) them. They are never encoded.
+    pub script_calls: ScriptCalls,
     /// Only from [`read_by_reference`](crate::StateGuard::read_by_reference). Such an outcome is never encoded or appended.
     pub large_values: Option<Box<LargeValues>>,
     /// The replies to a [`Request::Memcached`].
@@ -435,9 +438,11 @@ impl Outcome {
         self.ends.extend(next.ends.iter().map(|end| offset + end));
         self.gaps.extend(next.gaps.iter().map(|gap| offset + gap));
         self.script_reads.append(&next.script_reads);
-        let Outcome { replies, ends, gaps, hits, misses, script_reads, .. } = std::mem::take(self);
+        self.script_calls.append(&next.script_calls);
+        let Outcome { replies, ends, gaps, hits, misses, script_reads, script_calls, .. } =
+            std::mem::take(self);
         let (hits, misses) = (hits + next.hits, misses + next.misses);
-        *self = Outcome { replies, ends, gaps, hits, misses, script_reads, ..next };
+        *self = Outcome { replies, ends, gaps, hits, misses, script_reads, script_calls, ..next };
     }
 }
 

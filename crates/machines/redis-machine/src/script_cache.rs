@@ -18,6 +18,8 @@ pub(crate) struct Scripts {
     evictable: Arc<BTreeMap<String, u64>>,
     evictable_size: u64,
     uses: u64,
+    /// How many were evicted. Not replicated.
+    pub(crate) evicted: u64,
 }
 
 impl Scripts {
@@ -80,6 +82,7 @@ impl Scripts {
         self.pin(&sha);
         self.size -= self.size_of(&sha);
         self.bodies.remove(&Name::new(sha.as_bytes()));
+        self.evicted += 1;
         true
     }
 

@@ -133,6 +133,8 @@ pub struct Settings {
     pub(crate) evicts_only_volatile: bool,
     pub(crate) event_classes: String,
     output_limits: OutputLimits,
+    /// `proto-max-bulk-len`, if it was set.
+    pub(crate) string_bytes_max: Option<usize>,
 }
 
 impl Settings {
@@ -182,6 +184,11 @@ impl Settings {
             .is_some_and(|(name, ..)| EFFECTIVE.iter().any(|(known, ..)| *known == name))
     }
 
+    /// The name of every setting, and its older names.
+    pub fn all_names() -> impl Iterator<Item = &'static str> {
+        Settings::names(Version::SUPPORTED)
+    }
+
     pub(crate) fn names(version: Version) -> impl Iterator<Item = &'static str> {
         let added = if version.has(Feature::Redis74Results) { STORED_7_4 } else { &[] };
         EFFECTIVE
@@ -212,6 +219,9 @@ impl Settings {
         let value = normalise(syntax, default, value, self.output_limits)?;
         if name == OUTPUT_LIMITS {
             self.output_limits = self.output_limits.with(&value)?;
+        }
+        if name == FIXED_BULK_LEN.0 {
+            self.string_bytes_max = value.parse().ok();
         }
         self.changed.insert(name, value);
         self.memory_max = self.number("maxmemory").unsigned_abs();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use state_machine::{Feature, Version};
@@ -57,6 +58,12 @@ pub(crate) struct State {
     version: Option<Version>,
     /// Not replicated.
     pub(crate) counters: Counters,
+    /// The highest [`used_memory`](Self::used_memory) after an entry. Not replicated.
+    pub(crate) peak_bytes: u64,
+    /// How many fields of hashes have expired. Not replicated.
+    pub(crate) expired_fields: u64,
+    /// Whether a front-end has a client in `MONITOR`. Not replicated.
+    pub(crate) reports_script_calls: Arc<AtomicBool>,
     pub(crate) notes: Arc<LocalNotes>,
     /// The keys were dropped for a checkpoint. Readers see this only if that could not be loaded, which stops the replica.
     pub(crate) lacks_keys: bool,
@@ -269,6 +276,10 @@ impl State {
 
     pub(crate) fn libraries(&self) -> &Arc<Libraries> {
         &self.libraries
+    }
+
+    pub(crate) fn libraries_size(&self) -> u64 {
+        self.libraries_size
     }
 
     pub(crate) fn set_libraries(&mut self, libraries: Libraries) {

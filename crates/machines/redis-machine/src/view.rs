@@ -10,6 +10,7 @@ use crate::clients::{Blocked, Wait};
 use crate::error::{Error, Result};
 use crate::request::{Batch, ClientId, Commands, DbKey};
 use crate::rights::{Access, Rights};
+use crate::script_calls::ScriptCalls;
 use crate::script_reads::ScriptReads;
 use crate::slot::ShardPosition;
 use crate::spec::{Spec, flag};
@@ -39,6 +40,7 @@ pub(crate) struct Caller<'a> {
     pub(crate) hits: Cell<u64>,
     pub(crate) misses: Cell<u64>,
     pub(crate) script_reads: RefCell<ScriptReads>,
+    pub(crate) script_calls: RefCell<ScriptCalls>,
     /// What the current command has reported with [`spend`](Caller::spend).
     pub(crate) work: Cell<u64>,
 }
@@ -61,6 +63,7 @@ impl<'a> Caller<'a> {
             hits: Cell::new(0),
             misses: Cell::new(0),
             script_reads: RefCell::default(),
+            script_calls: RefCell::default(),
             work: Cell::new(0),
         }
     }

@@ -112,6 +112,8 @@ pub enum Feature {
     BufferedParts,
     /// A sweep packs the markers of finished transactions into shared rows of the database's table, which 0.8.0 cannot read.
     PackedMarkers,
+    /// A Redis command that pads or extends a string is refused beyond a lowered `proto-max-bulk-len`.
+    BoundedStrings,
     /// A Redis user who may ask Sentinel for the master may subscribe to Sentinel's events.
     SentinelListeners,
     /// A keyspace's options name ports, which every member opens.
@@ -207,6 +209,7 @@ impl Feature {
             | Feature::EventualCounts
             | Feature::BufferedParts
             | Feature::PackedMarkers
+            | Feature::BoundedStrings
             | Feature::SentinelListeners
             | Feature::CatalogPorts
             | Feature::DirectLuaCalls

@@ -318,7 +318,8 @@ fn dashboard(shared: &Shared, context: &Context, setup: &mut Setup) {
 fn memcached(_: &Shared, context: &Context, setup: &mut Setup, port: BoundPort) -> Result<(), Failure> {
     let memcached = Memcached::start(&context.host, &context.keyspaces);
     for listener in port.listeners()? {
-        setup.tasks.spawn(context.acceptor.clone().run(listener, memcached.clone()));
+        let acceptor = serving::Acceptor { traffic: memcached.traffic(), ..context.acceptor.clone() };
+        setup.tasks.spawn(acceptor.run(listener, memcached.clone()));
     }
     setup.collectors.push(Arc::new(memcached));
     Ok(())

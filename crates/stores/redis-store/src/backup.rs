@@ -151,7 +151,10 @@ impl<'a> RdbKeyspace<'a> {
                 let mut request = redis_machine::Request::Import { import, quota_bytes };
                 let outcome = self.link(shard).run(&mut request, Mode::Log).await?;
                 if !outcome.replies.is_empty() {
-                    return Err(ApiError::conflict(String::from_utf8_lossy(&outcome.replies)));
+                    let error = crate::name_true_limit(&outcome.replies, || self.link(shard).local());
+                    let error =
+                        error.unwrap_or_else(|| String::from_utf8_lossy(&outcome.replies).into_owned());
+                    return Err(ApiError::conflict(error));
                 }
             }
             Ok(())

@@ -12,6 +12,8 @@ use crate::command::{Command, VERSION};
 pub(super) const BAD_EXPIRY: &str = "CLIENT_ERROR invalid exptime argument";
 /// memcached's bounds of `cache_memlimit`.
 const MEMORY_MIB: std::ops::RangeInclusive<u32> = 8..=1_000_000_000;
+/// memcached's numbers for them.
+const SLAB_CLASSES: std::ops::Range<i64> = 1..64;
 
 pub(super) fn parse(name: &[u8], args: &[Bytes]) -> Parsed {
     match (name, args) {
@@ -19,6 +21,7 @@ pub(super) fn parse(name: &[u8], args: &[Bytes]) -> Parsed {
             args.first().cloned().unwrap_or_default(),
             Format::Silent,
         )])),
+        (b"lru_crawler", [word, classes]) if word == "metadump" => dump(classes),
         (b"version", _) => Ok(Request::Ready(vec![say(&format!("VERSION {VERSION}"))])),
         (b"quit", _) => Ok(Request::Ready(vec![Command::Close])),
         // A key may be called "noreply".
@@ -26,6 +29,18 @@ pub(super) fn parse(name: &[u8], args: &[Bytes]) -> Parsed {
         (_, [args @ .., last]) if last == "noreply" => Ok(silenced(parse_change(name, args, true))),
         _ => parse_change(name, args, false),
     }
+}
+
+/// There are no slabs, so class 1 has every item.
+fn dump(classes: &[u8]) -> Parsed {
+    let mut has_items = matches!(classes, b"all" | b"hash");
+    if !has_items {
+        for class in classes.split(|byte| *byte == b',') {
+            let class = redis_machine::parse_i64(class).filter(|class| SLAB_CLASSES.contains(class));
+            has_items |= class.ok_or("BADCLASS invalid class id")? == 1;
+        }
+    }
+    Ok(Request::Ready(vec![if has_items { Command::Dump(Format::Silent) } else { say("END") }]))
 }
 
 /// With `noreply` a client reads nothing, so even an error would put it out of step.

@@ -121,6 +121,10 @@ impl Protocol for Text {
         }
     }
 
+    fn is_meta(format: &Format) -> bool {
+        matches!(format, Format::Meta(_))
+    }
+
     fn take_rejection(&mut self) -> Option<(Class, Reason)> {
         self.rejection.take()
     }

@@ -145,7 +145,7 @@ fn tracking(session: &mut Session, current: Option<TrackingOptions>, args: &[&[u
         ignores_own_writes: new.ignores_own_writes,
     };
     let mut tracker = lock(&session.hub.tracker);
-    tracker.clients.insert(session.client.id, new);
+    tracker.set_options(session.client.id, new);
     session.hub.update_change_reports(&tracker);
     Ok(())
 }

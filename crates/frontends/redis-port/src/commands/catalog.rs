@@ -1,6 +1,7 @@
 //! `COMMAND` and every `HELP`, from the table of commands.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
 use redis_machine::args::{Keyword, is};
 use redis_machine::{Error, Glob, Keys, Output, Result, Spec, excerpt, flag, table};
@@ -15,20 +16,37 @@ const FLAG_NAMES: [(u16, &str); 7] = [
     (flag::FAST, "fast"),
 ];
 
+/// The subcommands of each command that has any.
+static SUBCOMMANDS: LazyLock<BTreeMap<&str, Vec<&Spec>>> = LazyLock::new(|| {
+    let mut by_command = BTreeMap::<_, Vec<_>>::new();
+    for spec in table().specs() {
+        if let Some((command, _)) = spec.name.split_once('|') {
+            by_command.entry(command).or_default().push(spec);
+        }
+    }
+    by_command
+});
+
+/// Each command's part of the reply, by [`Spec::index`], in RESP2 and RESP3. Some clients ask for all on every connection.
+static DESCRIPTIONS: LazyLock<Vec<[Vec<u8>; 2]>> = LazyLock::new(|| {
+    let encode = |spec, is_resp3| {
+        let mut out = Output::new(is_resp3);
+        describe(spec, &mut out);
+        out.bytes
+    };
+    table().specs().iter().map(|spec| [encode(spec, false), encode(spec, true)]).collect()
+});
+
 fn commands() -> Vec<&'static Spec> {
     table().specs().iter().filter(|spec| !spec.name.contains('|')).collect()
 }
 
-fn subcommands(command: &str) -> Vec<&'static Spec> {
-    table()
-        .specs()
-        .iter()
-        .filter(|spec| spec.name.split_once('|').is_some_and(|(parent, _)| parent == command))
-        .collect()
+fn subcommands(command: &str) -> &'static [&'static Spec] {
+    SUBCOMMANDS.get(command).map_or(&[], Vec::as_slice)
 }
 
 pub(super) fn help(command: &str, out: &mut Output) {
-    let names = subcommands(command).into_iter().map(|spec| spec.name[command.len() + 1..].to_uppercase());
+    let names = subcommands(command).iter().map(|spec| spec.name[command.len() + 1..].to_uppercase());
     let title =
         format!("{} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:", command.to_uppercase());
     out.help(&[title].into_iter().chain(names).collect::<Vec<_>>());
@@ -61,7 +79,9 @@ pub(crate) fn run_among(
             out.array(specs.len());
             for spec in specs {
                 match spec {
-                    Some(spec) => describe(spec, out),
+                    Some(spec) => {
+                        out.bytes.extend_from_slice(&DESCRIPTIONS[spec.index][usize::from(out.is_resp3)])
+                    }
                     None => out.null(),
                 }
             }
@@ -136,5 +156,5 @@ fn describe(spec: &Spec, out: &mut Output) {
     out.set(0);
     out.set(0);
     out.array(subcommands.len());
-    subcommands.into_iter().for_each(|subcommand| describe(subcommand, out));
+    subcommands.iter().for_each(|subcommand| describe(subcommand, out));
 }

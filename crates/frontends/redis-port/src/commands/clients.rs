@@ -44,8 +44,7 @@ pub(super) fn run(session: &Session, subcommand: &str, args: &[&[u8]], out: &mut
 
 /// This member's advertised address.
 pub(super) fn local_address(hub: &Hub) -> String {
-    let own = hub.endpoints().into_iter().find(|endpoint| endpoint.member.0 == hub.origin.member);
-    own.map_or(":0".to_owned(), |own| format!("{}:{}", own.host, own.port))
+    hub.own_endpoint().map_or(":0".to_owned(), |own| format!("{}:{}", own.host, own.port))
 }
 
 /// A line of `CLIENT LIST`. Clients parse every field, so those about Redis' internals are there, as 0.

@@ -5,10 +5,16 @@ mod caching;
 pub(crate) mod catalog;
 mod client_filters;
 mod clients;
+mod cluster_nodes;
+pub(crate) mod config;
 mod connection;
+mod data_figures;
 pub(crate) mod download;
 mod info;
 mod latency;
+mod memory;
+mod persistence;
+mod replication;
 mod server;
 pub(crate) mod topology;
 
@@ -39,10 +45,15 @@ async fn dispatch(session: &mut Session, args: &[&[u8]], out: &mut Output) -> Re
         ("sync", _) => Box::pin(followers::sync(session)).await?,
         ("psync", _) => Box::pin(followers::psync(session, args, out)).await?,
         ("wait", _) => Box::pin(followers::report::wait(session, args, out)).await?,
-        ("role", _) => Box::pin(server::role(&session.hub, out)).await,
+        ("role", _) => Box::pin(replication::role(&session.hub, out)).await,
         ("auth", _) => connection::auth(session, args, out).await?,
         ("hello", _) => connection::hello(session, args, out).await?,
         ("info", _) => info::info(session, &args[1..], out).await,
+        ("config", "get") => config::get(session, &args[2..], out).await?,
+        ("memory", subcommand) => Box::pin(memory::run(session, subcommand, out)).await,
+        ("save" | "bgsave" | "bgrewriteaof" | "lastsave" | "waitaof", _) => {
+            persistence::run(&session.hub, name, args, out)?
+        }
         ("command", subcommand) => catalog::run(subcommand, args, out)?,
         ("latency", subcommand) => latency::run(&session.hub.statistics, subcommand, &args[2..], out),
         ("acl", "cat") => catalog::list_categories(&args[2..], out)?,

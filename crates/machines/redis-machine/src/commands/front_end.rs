@@ -92,7 +92,14 @@ pub(super) const UNLOGGED_SERVER: &[Spec] = &[
     Spec::subcommands("module"),
     Spec::front_end("module|list", 2, ADMIN),
     Spec::front_end("module|help", 2, 0),
+    Spec::front_end("memory|stats", 2, 0),
+    Spec::front_end("memory|doctor", 2, 0),
+    // It takes the place of the shard's own, which knows only the settings that are stored.
+    Spec::front_end("config|get", -3, 0),
 ];
+
+pub(super) const UNLOGGED_CLUSTER: &[Spec] =
+    &[Spec::front_end("cluster|replicas", 3, 0), Spec::front_end("cluster|slaves", 3, 0)];
 
 pub(super) const UNLOGGED_SENTINEL: &[Spec] = &[
     Spec::front_end("sentinel|ckquorum", 3, 0),

@@ -91,8 +91,11 @@ const REDIS_7_4: &[(&str, &[Spec])] =
 const FOLLOWERS: &[(&str, &[Spec])] = &[("server", front_end::FOLLOWERS)];
 
 /// What only front-ends know. No log entry or script can call these, so they belong to no version.
-const UNLOGGED: &[(&str, &[Spec])] =
-    &[("server", front_end::UNLOGGED_SERVER), ("sentinel", front_end::UNLOGGED_SENTINEL)];
+const UNLOGGED: &[(&str, &[Spec])] = &[
+    ("server", front_end::UNLOGGED_SERVER),
+    ("cluster", front_end::UNLOGGED_CLUSTER),
+    ("sentinel", front_end::UNLOGGED_SENTINEL),
+];
 
 static BASE_TABLE: LazyLock<Table> = LazyLock::new(|| Table::new(BASE));
 static VERSION_2_TABLE: LazyLock<Table> = LazyLock::new(|| Table::new(&[BASE, CURRENT].concat()));

@@ -183,6 +183,7 @@ struct ScriptHost<'a, 'b> {
 impl ScriptHost<'_, '_> {
     fn run(&mut self, args: &[&[u8]], out: &mut Output, fuel: &mut u64) -> Result {
         let spec = admit_from_script(self.cx.view(), args, self.may_write)?;
+        self.cx.view().note_script_call(self.cx.caller.db, args);
         if spec.name == "info" || is_wait(spec) {
             self.cx.caller.rights.map_or(Ok(()), |rights| spec.authorise(rights, args))?;
             if is_wait(spec) {
@@ -275,7 +276,9 @@ fn load(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
 
 fn flush(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     accept_flush_mode(&args[2..]).map_err(|_| Error::new("SCRIPT FLUSH only support SYNC|ASYNC option"))?;
+    let evicted = cx.state.scripts.evicted;
     cx.state.scripts = Scripts::default();
+    cx.state.scripts.evicted = evicted;
     out.ok();
     Ok(())
 }

@@ -193,6 +193,7 @@ fn config_set(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result 
 
 fn config_resetstat(cx: &mut Context<'_>, _: &[&[u8]], out: &mut Output) -> Result {
     cx.state.counters = Counters { changes: cx.state.counters.changes, ..Counters::default() };
+    (cx.state.peak_bytes, cx.state.expired_fields, cx.state.scripts.evicted) = (0, 0, 0);
     out.ok();
     Ok(())
 }

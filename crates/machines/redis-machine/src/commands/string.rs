@@ -1,5 +1,7 @@
 //! Strings and counters.
 
+use state_machine::Feature;
+
 use super::compare;
 use crate::args::{Keyword, Options, at_least, float, integer};
 use crate::context::{Class, Context};
@@ -7,6 +9,7 @@ use crate::error::{Error, Result};
 use crate::limits::STRING_BYTES_MAX;
 use crate::number::add_decimals;
 use crate::output::Output;
+use crate::request::ClientId;
 use crate::rights::Access;
 use crate::spec::flag::{BLIND, FAST, GROWS};
 use crate::spec::{Keys, Spec};
@@ -317,7 +320,9 @@ fn overwrite(
 
 /// A key's string for editing, created or padded with zeros to at least `len` bytes.
 pub(super) fn grow<'a>(cx: &'a mut Context<'_>, key: &[u8], len: usize) -> Result<&'a mut Vec<u8>> {
-    if len > STRING_BYTES_MAX {
+    // As in Redis, the writes of a server that is being followed are exempt. They have no client.
+    let is_limited = cx.at.has(Feature::BoundedStrings) && cx.caller.client != ClientId::default();
+    if len > cx.state.settings.string_bytes_max.filter(|_| is_limited).unwrap_or(STRING_BYTES_MAX) {
         return Err(Error::STRING_TOO_LONG);
     }
     let value = cx.edit_or_create::<Blob>(key)?.to_mut();

@@ -104,6 +104,7 @@ impl LongScript {
         }
         (outcome.hits, outcome.misses) = (cx.caller.hits.get(), cx.caller.misses.get());
         outcome.script_reads = cx.caller.script_reads.take();
+        outcome.script_calls = cx.caller.script_calls.take();
         let last = ScriptStep { id, writes: parts.pop().unwrap_or_default(), is_last: true };
         let steps =
             parts.into_iter().map(|writes| ScriptStep { id, writes, is_last: false }).chain([last]).collect();

@@ -96,6 +96,7 @@ pub(crate) fn is_script_call(command: &[u8]) -> bool {
 /// Runs a step in the log. If a script exceeds its budget, the step is undone and the result is false.
 pub(crate) fn run_or_undo(cx: &mut Context<'_>, step: impl FnOnce(&mut Context<'_>)) -> bool {
     let (events, db, counters) = (cx.effects.outbox.event_count(), cx.caller.db, cx.state.counters);
+    let (calls, expired_fields) = (cx.caller.script_calls.get_mut().size(), cx.state.expired_fields);
     cx.effects.script.journal = Some(Journal::default());
     step(cx);
     let Tracker { journal: Some(journal), failure: Some(_), .. } = std::mem::take(&mut cx.effects.script)
@@ -105,7 +106,8 @@ pub(crate) fn run_or_undo(cx: &mut Context<'_>, step: impl FnOnce(&mut Context<'
     journal.undo(cx.state);
     cx.effects.recorder.undo_step();
     cx.effects.outbox.truncate(events);
-
+    cx.caller.script_calls.get_mut().truncate(calls);
+    cx.state.expired_fields = expired_fields;
     (cx.caller.db, cx.state.counters) = (db, counters);
     false
 }

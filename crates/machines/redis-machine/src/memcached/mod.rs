@@ -15,4 +15,5 @@ pub use operation::{
     Action, Batch, Count, Delete, Expiry, Get, Item, Mode, Operation, Reply, Status, Store, VALUE_BYTES_MAX,
 };
 pub(crate) use read::{read_batch, read_item};
+pub use write::DEFAULT_MEMORY_MIB;
 pub(crate) use write::run_batch;

@@ -15,7 +15,7 @@ use crate::expiry::expire_key;
 use crate::rights::{Access, Rights};
 
 /// memcached's default, which a keyspace without a limit gets with its first item.
-const MEMORY_MIB: u32 = 64;
+pub const DEFAULT_MEMORY_MIB: u32 = 64;
 
 type Result<T = Item> = std::result::Result<T, Status>;
 
@@ -191,7 +191,7 @@ fn fresh<'v>(cx: &mut Context<'_>, value: &'v [u8], flags: u32, expires_ms: Opti
 /// Never below the time in microseconds, so that values also grow across the restore of a backup, which has no counter.
 fn next_cas(cx: &mut Context<'_>) -> u64 {
     if cx.state.memcached.last_cas == 0 && cx.state.settings.memory_max == 0 {
-        limit_memory(cx, MEMORY_MIB);
+        limit_memory(cx, DEFAULT_MEMORY_MIB);
     }
     let floor = cx.now_ms().unsigned_abs().saturating_mul(1000);
     let last_cas = &mut cx.state.memcached.last_cas;

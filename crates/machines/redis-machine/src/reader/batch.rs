@@ -181,6 +181,7 @@ impl<'a> Attempt<'a> {
             hits: caller.hits.get(),
             misses: caller.misses.get(),
             script_reads: caller.script_reads.take(),
+            script_calls: caller.script_calls.take(),
             ..outcome
         }))
     }

@@ -144,6 +144,7 @@ impl ReadingHost<'_, '_> {
         view.caller.rights.map_or(Ok(()), |rights| spec.authorise(rights, args))?;
         note_used_keys(view, spec, args, self.used);
         self.view.caller.note_script_read(spec, args);
+        self.view.note_script_call(self.caller.db, args);
         out.notation = Notation::of(view.state.version());
         if spec.name == "touch" && !self.may_write {
             spec = table_of(view.state.version()).named(b"exists").unwrap_or(spec);

@@ -89,6 +89,27 @@ fn results_are_those_of_redis_7_4_from_version_4_on() {
 }
 
 #[test]
+fn a_string_grows_only_to_a_lowered_bulk_length_from_version_8_on() {
+    for (version, is_refused) in [(Version(7), false), (Version(8), true)] {
+        for growth in
+            ["setrange k 1048576 x", "append k x", "setbit k 8388608 1", "bitfield k set u8 8388608 1"]
+        {
+            let mut replica = Replica::at(version);
+            assert_eq!(
+                replica.run("config set proto-max-bulk-len 1mb; setrange k 1048575 x"),
+                "+OK :1048576"
+            );
+            let reply = replica.run(growth);
+            assert_eq!(
+                reply.contains("proto-max-bulk-len"),
+                is_refused,
+                "{growth} in version {version}: {reply}"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_read_beside_the_log_prints_scores_as_its_version_does() {
     for (version, expected) in [(Version(3), "$19 0.10000000000000001"), (Version(4), "$3 0.1")] {
         let mut replica = Replica::at(version);

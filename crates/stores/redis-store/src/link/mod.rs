@@ -21,6 +21,7 @@ use types::NodeId;
 use self::attach::Attacher;
 pub use self::attach::Observer;
 pub use self::local_read::{LocalState, Trial};
+pub use self::queries::Gauges;
 pub(crate) use self::queries::serve_queries;
 use self::route::{Replica, Route, Use};
 use crate::pieces::{ExportScope, Pieces};

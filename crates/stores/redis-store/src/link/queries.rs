@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use keyspaces::{GroupId, Keyspaces};
 use redis_machine::fallback::Record;
 use redis_machine::reshard::{Report, SlotSet, Step};
-use redis_machine::{Commands, Request};
+use redis_machine::{Commands, Occupancy, Request};
 use rpc::{Codec, Declined, Method};
 use service_kit::Host;
 use types::Wire;
@@ -15,12 +15,22 @@ use types::Wire;
 use super::Link;
 use super::route::Replica;
 use crate::shard::publish::serving_replica;
-use crate::shard::{Mode, RunError, Shard};
+use crate::shard::{Mode, RunError, Shard, Summary};
 
 const COUNT_SUBSCRIBERS: Method<CountSubscribers, Bytes> =
     Method::new("redis.count_subscribers", Codec::WIRE, Codec::WIRE);
 const FALLBACK_RECORD: Method<GroupId, Record> =
     Method::new("redis.fallback_record", Codec::WIRE, Codec::WIRE);
+const GAUGES: Method<GroupId, Gauges> = Method::new("redis.gauges", Codec::WIRE, Codec::WIRE);
+
+/// What `INFO` and memcached's `stats` need beyond a [`Summary`], whose encoding the last release must decode.
+#[derive(Clone, Copy, Debug)]
+pub struct Gauges {
+    /// What the shard holds besides keys.
+    pub occupancy: Occupancy,
+    /// The size at which the quota or its members' memory stops the shard; 0 if neither does.
+    pub limit_bytes: u64,
+}
 
 struct CountSubscribers {
     group: GroupId,
@@ -30,6 +40,7 @@ struct CountSubscribers {
 
 types::wire_fields! {
     CountSubscribers { group, command, left_out }
+    Gauges { occupancy, limit_bytes }
 }
 
 /// Answers the other members, until this one stops.
@@ -44,6 +55,24 @@ pub(crate) fn serve_queries(host: &Host, keyspaces: &Keyspaces) {
         let shard = serving_replica(&serving, group);
         async move { Ok::<_, Declined>(shard?.inspect(|state| Record::clone(state.fallback())).await) }
     });
+    let serving = keyspaces.clone();
+    host.serve_peers(&GAUGES, move |group| {
+        let shard = serving_replica(&serving, group);
+        async move { Ok::<_, Declined>(Gauges::of(&shard?).await) }
+    });
+}
+
+impl Gauges {
+    /// For a shard whose host has answered no [`Link::gauges`].
+    pub fn estimated_from(summary: &Summary) -> Gauges {
+        Gauges { occupancy: Occupancy::default(), limit_bytes: summary.quota_bytes }
+    }
+
+    async fn of(shard: &Shard) -> Gauges {
+        let limits = [shard.quota_bytes(), shard.allowance_bytes().unwrap_or(0)];
+        let limit_bytes = limits.into_iter().filter(|limit| (1..u64::MAX).contains(limit)).min().unwrap_or(0);
+        Gauges { occupancy: shard.inspect(|state| state.occupancy()).await, limit_bytes }
+    }
 }
 
 impl CountSubscribers {
@@ -87,6 +116,19 @@ impl Link {
             let replies = self.run(&mut Request::Reshard(Step::Inspect), Mode::Log).await?.replies;
             let report = Report::from_bytes(replies.into());
             report.map(|report| report.owned).map_err(|error| RunError::Unavailable(error.to_string()))
+        })
+    }
+
+    /// As one replica has applied them.
+    ///
+    /// # Errors
+    /// No replica answers, or its host runs the last release.
+    pub fn gauges(&self) -> BoxFuture<'_, Result<Gauges, RunError>> {
+        Box::pin(async move {
+            match self.replica().await? {
+                Replica::Local(shard) => Ok(Gauges::of(&shard).await),
+                Replica::Remote(remote) => remote.query(&GAUGES, &self.group).await,
+            }
         })
     }
 

@@ -62,6 +62,13 @@ impl Shard {
         if account.evicts() { limits.of_cache(self.reader().used_memory()) } else { limits.lowest() }
     }
 
+    /// Whether the memory of its members sets that limit, and not the quota.
+    pub(crate) fn is_bound_by_memory(&self) -> bool {
+        let Shared { quota, account, .. } = &*self.0;
+        let quota_bytes = quota.unused_by_others().max(if account.evicts() { quota.equal_part() } else { 0 });
+        quota_bytes == 0 || account.bytes_max() < quota_bytes
+    }
+
     /// What the memory of its members allows it; `None` if that is unlimited.
     pub fn allowance_bytes(&self) -> Option<u64> {
         budget::memory::usage().map(|_| self.0.account.bytes_max())
@@ -72,7 +79,11 @@ impl Shard {
     /// # Errors
     /// What that command would get.
     pub fn check_room(&self) -> redis_machine::Result {
-        self.reader().try_lock().map_or(Ok(()), |state| state.check_room_with(self.bytes_max()))
+        let room = self.reader().try_lock().map_or(Ok(()), |state| state.check_room_with(self.bytes_max()));
+        room.map_err(|error| {
+            let corrected = crate::name_true_limit(error.0.as_bytes(), || Some(self.clone()));
+            corrected.map_or(error, |text| redis_machine::Error(text.into()))
+        })
     }
 
     /// Whether it is a cache that no lower `maxmemory` keeps from its quota.

@@ -84,6 +84,9 @@ pub(super) fn with_hint(failure: Failure) -> Failure {
         what if what.contains("maxmemory") => {
             failure.next("raise it with CONFIG SET maxmemory on the keyspace, and run the import again")
         }
+        what if !what.contains("quota") && what.contains("member's memory") => failure.next(
+            "give the keyspace's smallest member more memory; with --replace it holds the old data too, unless you FLUSHALL first",
+        ),
         _ => failure.next(
             "althing keyspace update NAME --quota SIZE; the members need that much memory, and with --replace they hold the old data too, unless you FLUSHALL first",
         ),
