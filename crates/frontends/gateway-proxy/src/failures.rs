@@ -24,6 +24,14 @@ pub(crate) fn reason(status: u16, refusal: Option<Refusal>) -> Option<Reason> {
         (_, Some(Refusal::NotAllowed | Refusal::PathNotAllowed)) => {
             Reason::failure(error, "extend that flag, or change the route")
         }
+        (_, Some(Refusal::BreakerOpen { is_unreachable: true, .. })) => Reason::failure(
+            "the circuit breaker is open, because connections to the backends are refused or fail",
+            "start the backends, or correct the route's addresses; the gateway's log has each error",
+        ),
+        (_, Some(Refusal::BreakerOpen { .. })) => Reason::failure(
+            "the circuit breaker is open, because the backends answer with errors or not in time",
+            SEE_BACKENDS,
+        ),
         (500.., _) => Reason::failure(error, SEE_BACKENDS),
         (499, _) => Reason::failure("the client left before the response", SEE_BACKENDS).usual_below(50),
         (_, None | Some(Refusal::Status(_))) => {

@@ -1,4 +1,5 @@
-//! Opens files. A small one is kept in memory, and each use costs one `stat`, so a change shows at once.
+//! Opens files. A small one is kept in memory, and each use costs one `stat`, so a change shows at once. Of a large one, only the
+//! check of its path is kept, since resolving links costs a system call for each segment.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};
@@ -40,6 +41,8 @@ pub(crate) struct FileStore {
     pub(crate) allowed: Arc<AllowedPaths>,
     pub(crate) memory: Arc<Pool>,
     cache: quick_cache::sync::Cache<Vec<u8>, Arc<StaticFile>, BySize>,
+    /// The large files. None is kept open, so a deleted one frees its space.
+    checked: quick_cache::sync::Cache<Vec<u8>, Arc<Checked>>,
 }
 
 pub(crate) enum Found {
@@ -56,6 +59,11 @@ pub(crate) struct StaticFile {
     pub(super) last_modified: HeaderValue,
     /// As nginx makes it, so that browsers' caches outlast a move from there.
     pub(super) etag: HeaderValue,
+    checked: Arc<Checked>,
+}
+
+/// A file that a path has been allowed to lead to.
+struct Checked {
     stamp: Stamp,
     /// What it was found to be within.
     boundary: PathBuf,
@@ -87,20 +95,28 @@ impl FileStore {
         let options = options.build().expect("both capacities are set");
         let cache =
             quick_cache::sync::Cache::with_options(options, BySize, Default::default(), Default::default());
-        FileStore { allowed, memory: Pool::new(CAPACITY_BYTES as usize + SPARE_BYTES), cache }
+        FileStore {
+            allowed,
+            memory: Pool::new(CAPACITY_BYTES as usize + SPARE_BYTES),
+            cache,
+            checked: quick_cache::sync::Cache::new(ESTIMATED_FILES),
+        }
     }
 
     /// Looks up `name`, whose real path must be within `boundary`, or where `links` may lead (AllowedFilesOnly).
     pub(crate) fn find(&self, boundary: &Path, links: Links, name: &[u8]) -> Result<Found, Refusal> {
         let path = Path::new(OsStr::from_bytes(name));
-        let cached = self.cache.get(name).filter(|file| {
-            file.boundary.as_os_str() == boundary.as_os_str()
-                && file.followed.is_none_or(|followed| followed == links)
-        });
-        if let Some(file) =
-            cached.filter(|file| fs::metadata(path).is_ok_and(|now| stamp(&now) == file.stamp))
-        {
+        if let Some(file) = self.cache.get(name).filter(|file| file.checked.holds(boundary, links, path)) {
             return Ok(Found::File(file));
+        }
+        // If it cannot be opened again, the full lookup tells why.
+        if let Some(checked) = self.checked.get(name).filter(|checked| checked.holds(boundary, links, path))
+            && budget::descriptors::admit_outbound().is_ok()
+            && let Ok(file) = File::open(path)
+            && let Ok(metadata) = file.metadata()
+            && stamp(&metadata) == checked.stamp
+        {
+            return Ok(Found::File(Arc::new(StaticFile::new(Data::Disk(file), &metadata, checked))));
         }
         if !self.allowed.may_name(boundary) {
             return Err(Refusal::PathNotAllowed);
@@ -165,16 +181,31 @@ impl FileStore {
             None if budget::descriptors::admit_outbound().is_err() => return Ok(Err(Refusal::Overloaded)),
             None => Data::Disk(file),
         };
-        let file = Arc::new(StaticFile::new(data, &metadata, boundary, followed));
-        if file.in_memory().is_some() && metadata.ctime() + SETTLING_SECONDS < unix_seconds().cast_signed() {
-            self.cache.insert(path.as_os_str().as_bytes().to_vec(), file.clone());
+        let checked = Arc::new(Checked { stamp: stamp(&metadata), boundary: boundary.to_owned(), followed });
+        let file = Arc::new(StaticFile::new(data, &metadata, checked));
+        if metadata.ctime() + SETTLING_SECONDS < unix_seconds().cast_signed() {
+            let name = path.as_os_str().as_bytes().to_vec();
+            if file.in_memory().is_some() {
+                self.cache.insert(name, file.clone());
+            } else if file.length > CACHED_BYTES_MAX {
+                self.checked.insert(name, file.checked.clone());
+            }
         }
         Ok(Ok(Found::File(file)))
     }
 }
 
+impl Checked {
+    /// Whether the check was made by the same rules, and `path` still leads to the same, unchanged file.
+    fn holds(&self, boundary: &Path, links: Links, path: &Path) -> bool {
+        self.boundary.as_os_str() == boundary.as_os_str()
+            && self.followed.is_none_or(|followed| followed == links)
+            && fs::metadata(path).is_ok_and(|now| stamp(&now) == self.stamp)
+    }
+}
+
 impl StaticFile {
-    fn new(data: Data, metadata: &Metadata, boundary: &Path, followed: Option<Links>) -> StaticFile {
+    fn new(data: Data, metadata: &Metadata, checked: Arc<Checked>) -> StaticFile {
         let seconds = metadata.mtime().clamp(0, SECONDS_MAX).unsigned_abs();
         let modified = SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
         let value = |text: String| HeaderValue::try_from(text).expect("made of printable text");
@@ -184,9 +215,7 @@ impl StaticFile {
             modified,
             last_modified: value(httpdate::fmt_http_date(modified)),
             etag: value(format!("\"{seconds:x}-{:x}\"", metadata.len())),
-            stamp: stamp(metadata),
-            boundary: boundary.to_owned(),
-            followed,
+            checked,
         }
     }
 
@@ -219,6 +248,25 @@ fn stamp(file: &Metadata) -> Stamp {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_check_of_a_large_file_does_not_cover_a_link_that_takes_its_place() {
+        let (root, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let (path, secret) = (root.path().join("large"), outside.path().join("secret"));
+        for file in [&path, &secret] {
+            File::create(file).unwrap().set_len(CACHED_BYTES_MAX + 1).unwrap();
+        }
+        let store = FileStore::new(Arc::new(AllowedPaths::new(&[root.path().into()])));
+        let name = path.as_os_str().as_bytes();
+        let find = || store.find(root.path(), Links::Nowhere, name);
+        let Ok(Found::File(first)) = find() else { panic!("the file is not found") };
+        // It is too new to have been remembered.
+        store.checked.insert(name.to_vec(), first.checked.clone());
+        assert!(matches!(find(), Ok(Found::File(again)) if Arc::ptr_eq(&again.checked, &first.checked)));
+        fs::remove_file(&path).unwrap();
+        std::os::unix::fs::symlink(&secret, &path).unwrap();
+        assert!(matches!(find(), Ok(Found::Missing)));
+    }
 
     #[test]
     fn files_that_responses_hold_are_streamed_beyond_the_budget() {

@@ -125,6 +125,8 @@ pub(crate) fn add_forwarding(headers: &mut HeaderMap, version: Version, target: 
         true => const { HeaderValue::from_static("https") },
         false => const { HeaderValue::from_static("http") },
     };
+    // For a connection's first request. Later ones inherit the room.
+    headers.reserve(5);
     headers.append(header::VIA, via(version));
     if peer.is_trusted {
         join(headers, header::FORWARDED, b", ", Some(forwarded));

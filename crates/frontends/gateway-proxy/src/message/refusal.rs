@@ -25,7 +25,11 @@ pub(crate) enum Refusal {
     RateLimited(Duration),
     Overloaded,
     ShortOfMemory,
-    BreakerOpen(Duration),
+    BreakerOpen {
+        wait: Duration,
+        /// Whether the last request that counted against it got no connection.
+        is_unreachable: bool,
+    },
     NoBackend,
     NotAllowed,
     Unreachable,
@@ -73,7 +77,7 @@ impl Refusal {
             Refusal::RateLimited(_) => (429, "rate_limited", "the rate limit is exceeded"),
             Refusal::Overloaded => (503, "overloaded", "the route has too many requests in flight"),
             Refusal::ShortOfMemory => (503, "overloaded", "the gateway has no memory for another long body"),
-            Refusal::BreakerOpen(_) => (503, "breaker_open", "the circuit breaker is open"),
+            Refusal::BreakerOpen { .. } => (503, "breaker_open", "the circuit breaker is open"),
             Refusal::NoBackend => (503, "no_backend", "the service has no healthy instance"),
             Refusal::NotAllowed => {
                 (502, "not_allowed", "the backend is not in the gateway's --allow-outbound")
@@ -123,7 +127,7 @@ impl Refusal {
         *response.status_mut() = self.status();
         *response.body_mut() = format!("{{\"error\":\"{code}\",\"message\":\"{message}\"}}\n").into();
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        if let Refusal::RateLimited(wait) | Refusal::BreakerOpen(wait) = self {
+        if let Refusal::RateLimited(wait) | Refusal::BreakerOpen { wait, .. } = self {
             let seconds = wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
             response.headers_mut().insert(header::RETRY_AFTER, seconds.max(1).into());
         }

@@ -47,6 +47,8 @@ pub(crate) struct Upstream {
 struct State {
     pool: Pool<Arc<Backend>>,
     breaker: Option<Breaker>,
+    /// Whether the last failure that the breaker was told of was one to connect.
+    was_unreachable: bool,
     budget: RetryBudget,
     /// `None` unless a route in force has this pool. A tunnel can hold it for much longer.
     probe_settings: Option<ProbeSettings>,
@@ -87,6 +89,7 @@ impl Upstream {
         let state = State {
             pool: Pool::new(settings.pool, now(), Rng::new(rand::random())),
             breaker: settings.breaker.map(|config| Breaker::new(config, Rng::new(rand::random()))),
+            was_unreachable: false,
             budget: RetryBudget::new(now()),
             probe_settings: None,
             has_probe_task: false,
@@ -172,7 +175,7 @@ impl Upstream {
         affinity: Option<u64>,
     ) -> Result<Lease, Refusal> {
         let mut state = lock(&self.state);
-        let State { pool, breaker, budget, .. } = &mut *state;
+        let State { pool, breaker, was_unreachable, budget, .. } = &mut *state;
         // The pool comes first, so that a half-open breaker spends no probe on a request without a backend.
         let owned = |(ticket, backend): (Ticket, &Arc<Backend>)| (ticket, backend.clone());
         let kept = affinity.and_then(|token| pool.pick_token(now, token).map(owned));
@@ -181,7 +184,7 @@ impl Upstream {
         let permit = breaker.as_mut().map(|breaker| breaker.admit(now)).transpose().map_err(|wait| {
             pool.report(now, ticket, Outcome::Abandoned);
             pool.release(ticket);
-            Refusal::BreakerOpen(wait)
+            Refusal::BreakerOpen { wait, is_unreachable: *was_unreachable }
         })?;
         budget.deposit(now);
         planted!(SilenceIsSpeed => pool.report(now, ticket, Outcome::Abandoned));
@@ -386,7 +389,11 @@ impl Lease {
             Outcome::Failure => !self.upstream.settings.breaker_counts_errors,
             Outcome::Unreachable => false,
         };
-        self.tell_breaker(lock(&self.upstream.state), now(), success);
+        let mut state = lock(&self.upstream.state);
+        if !success {
+            state.was_unreachable = outcome == Outcome::Unreachable;
+        }
+        self.tell_breaker(state, now(), success);
     }
 
     fn tell_breaker(&self, mut state: MutexGuard<'_, State>, now: Time, success: bool) {

@@ -99,6 +99,17 @@ async fn a_retry_at_an_ejected_backend_hides_no_error_from_the_client_or_the_bre
 }
 
 #[sim_test::test]
+async fn a_breaker_that_refused_connections_have_opened_names_them() {
+    let fixture = Fixture::start().await;
+    let (_socket, dead) = dead_port();
+    fixture.register(dead).await;
+    fixture.route(json!({ "breaker_after": 1, "breaker_for": "1h" })).await;
+    assert_eq!(fixture.get("/").await.status(), 502);
+    assert!(fixture.get("/").await.body().contains("breaker_open"));
+    assert!(fixture.reasons().contains("open, because connections"), "{}", fixture.reasons());
+}
+
+#[sim_test::test]
 async fn the_breaker_opens_probes_and_closes() {
     let fixture = Fixture::start().await;
     let status = Arc::new(AtomicU16::new(500));
@@ -113,6 +124,7 @@ async fn the_breaker_opens_probes_and_closes() {
     let refused = fixture.get("/").await;
     assert!(refused.body().contains("breaker_open") && !header(refused.headers(), "retry-after").is_empty());
     assert_eq!(backend.count(), 3);
+    assert!(fixture.reasons().contains("open, because the backends answer"), "{}", fixture.reasons());
 
     fixture.route(json!({ "breaker_after": 1, "breaker_for": "50ms" })).await;
     assert_eq!((fixture.get("/").await.status().as_u16(), fixture.metric("breaker_state")), (500, 2));

@@ -128,6 +128,13 @@ impl Fixture {
         metric(&self.gateway, prefix)
     }
 
+    /// Why requests have failed, as `doctor` says it.
+    pub fn reasons(&self) -> String {
+        let mut report = serving::health::Report::default();
+        self.gateway.monitor().report_health(&mut report);
+        Vec::from_iter(report.failures.keys().map(|(_, reason)| reason.error)).join("; ")
+    }
+
     /// The failures that make `doctor` fail if they are common.
     pub fn alarming_failures(&self) -> u64 {
         let mut report = serving::health::Report::default();
