@@ -9,10 +9,12 @@ use bytes::Bytes;
 use keyspaces::{Keyspace, Keyspaces};
 use redis_machine::memcached::{self, Action, Batch, Operation, Reply, Status};
 use redis_machine::{ClientId, DbKey, Outcome, Request, Rights};
-use redis_store::{Company, Gauges, Label, Link, LocalState, MODEL, Mode, RedisModel, Summary};
+use redis_store::{Company, Gauges, Label, Link, LocalState, MODEL, Mode, RedisModel, RunError, Summary};
 use service_kit::Host;
 use serving::FairShare;
 use serving::lifecycle::RoundTime;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
 use trace_spans::{Span, TraceId};
 use types::sync::IgnorePoison;
 
@@ -31,10 +33,17 @@ sim_hooks::knob! {
     const USED_KEYS_MAX: usize = 4096, simulated: 1..=8;
 }
 
-/// Why the cluster did not answer. After a write, the outcome may be unknown.
+/// The most connections that have closed, and still have writes that wait for the cluster. No descriptor limits them.
+const CLOSED_CONNECTIONS_MAX: usize = 16_384;
+
+/// Why the cluster did not answer.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct Unavailable(pub String);
+#[error("{cause}")]
+pub(crate) struct Unavailable {
+    pub cause: String,
+    /// The writes may still take effect.
+    pub is_in_doubt: bool,
+}
 
 /// How a batch is traced.
 #[derive(Default)]
@@ -50,6 +59,9 @@ pub(crate) struct Backend {
     pub host: Host,
     pub stats: Stats,
     pub share: FairShare,
+    /// A closed connection holds a permit while its writes wait.
+    pub closed_connections: Semaphore,
+    pub started: Instant,
     quiet_writes: QuietWrites,
     keyspaces: Keyspaces,
     /// To the keyspace as it was last seen; it may have been deleted and created again.
@@ -60,7 +72,7 @@ pub(crate) struct Backend {
 
 impl Unavailable {
     pub(crate) fn of(error: impl ToString) -> Unavailable {
-        Unavailable(error.to_string())
+        Unavailable { cause: error.to_string(), is_in_doubt: false }
     }
 }
 
@@ -70,6 +82,8 @@ impl Backend {
             host,
             stats: Stats::new(),
             share: FairShare::default(),
+            closed_connections: Semaphore::new(CLOSED_CONNECTIONS_MAX),
+            started: Instant::now(),
             quiet_writes: QuietWrites::default(),
             keyspaces,
             link: RwLock::default(),
@@ -144,7 +158,10 @@ impl Backend {
                 tracing.span.scope(pin!(run)).await
             }
         };
-        let outcome = outcome.map_err(Unavailable::of)?;
+        let outcome = outcome.map_err(|error| Unavailable {
+            is_in_doubt: error == RunError::Unknown,
+            ..Unavailable::of(error)
+        })?;
         self.note_used(outcome.used);
         Ok(outcome.memcached)
     }
@@ -162,6 +179,22 @@ impl Backend {
     /// Whether the keyspace has been reached, and has no leader now.
     pub(crate) fn is_leaderless(&self) -> bool {
         self.look(|link| Some(link.is_leaderless())).unwrap_or(false)
+    }
+
+    /// Whether this member can run no write now, and will again without an operator.
+    pub(crate) fn is_out_of_service(&self) -> bool {
+        self.is_leaderless() || budget::withdrawal::admit().is_err()
+    }
+
+    /// Returns once this member has caught up, and has found a replica of the keyspace. Before, it may not know that authentication is on.
+    pub(crate) async fn opened(&self) {
+        self.keyspaces.default_store().wait_ready().await;
+        // A keyspace that cannot be found is reported to each request.
+        if self.host.shutdown().lifecycle().is_starting()
+            && let Ok(link) = self.link().await
+        {
+            link.attached().await;
+        }
     }
 
     /// As [`Link::is_congested`].

@@ -1,5 +1,7 @@
 //! One client: reads its requests, runs them in order, and writes the answers.
 
+mod unanswered;
+
 use std::collections::VecDeque;
 use std::io;
 use std::pin::pin;
@@ -50,6 +52,8 @@ pub(crate) struct Connection<'c, P> {
     caller: Caller,
     output: Vec<u8>,
     timer: RoundTimer,
+    /// The socket has closed. Only writes that ask for no reply are left to run.
+    is_closed: bool,
 }
 
 /// Whether a connection goes on.
@@ -70,35 +74,55 @@ impl<'c, P: Protocol> Connection<'c, P> {
             caller: Caller::Nobody,
             output: Vec::new(),
             timer: RoundTimer::default(),
+            is_closed: false,
         }
     }
 
-    /// When the member stops, the requests that have been read are still answered.
-    pub(crate) async fn run(mut self) -> io::Result<()> {
+    /// When the member stops, the requests that have arrived are still answered. A connection that `is_refused` is reset.
+    pub(crate) async fn run(mut self, is_refused: bool) -> io::Result<()> {
+        if is_refused {
+            // Clients leave a server for a reset, and not for `SERVER_ERROR` or the end of the stream.
+            self.driver.reset_keeping_input();
+            return Box::pin(self.run_last_writes()).await;
+        }
+        self.caller = self.users.certified(self.peer).unwrap_or(Caller::Nobody);
+        let is_at_end = self.converse().await?;
+        if self.driver.is_stopping() && !self.driver.has_ended() && is_at_end {
+            Box::pin(self.driver.close_keeping_input()).await;
+            Box::pin(self.run_last_writes()).await?;
+        }
+        Ok(())
+    }
+
+    /// Looked up anew each time, so that a change of roles reaches open connections. `None` if the client must log in first.
+    #[inline]
+    fn rights(&self) -> Option<Option<Rights>> {
+        if !self.users.is_enabled() {
+            return Some(None);
+        }
+        let permissions = self.users.identity(self.caller.clone()).rights_in(KEYSPACE).ok()?;
+        Some(permissions.as_ref().map(rights_from))
+    }
+
+    /// Returns whether it has run all of its input. After `quit` or a failure, nothing more may run.
+    async fn converse(&mut self) -> io::Result<bool> {
         let users = self.users.clone();
-        self.caller = users.certified(self.peer).unwrap_or(Caller::Nobody);
         let mut is_new = true;
         loop {
             self.driver.begin_round(self.protocol.has_pending()).await;
-            // Looked up anew each time, so that a change of roles reaches open connections.
             if !users.accounts().is_confirmed() {
                 Box::pin(users.accounts().confirm()).await;
             }
-            let permissions = if users.is_enabled() {
-                users.identity(self.caller.clone()).rights_in(KEYSPACE)
-            } else {
-                Ok(None)
-            };
-            let rights = permissions.map(|permissions| permissions.as_ref().map(rights_from));
-            if !is_new && rights.as_ref().is_ok_and(|rights| self.answer_lone_get(rights.as_ref())) {
+            let rights = self.rights();
+            if !is_new && rights.as_ref().is_some_and(|rights| self.answer_lone_get(rights.as_ref())) {
                 self.driver.expect(0);
                 if self.send_and_read().await? == Flow::Close {
-                    return Ok(());
+                    return Ok(true);
                 }
                 continue;
             }
-            let commands = self.decode(rights.is_err());
-            if rights.is_err() && commands.iter().any(|command| matches!(command, Command::Say(_))) {
+            let commands = self.decode(rights.is_none());
+            if rights.is_none() && commands.iter().any(|command| matches!(command, Command::Say(_))) {
                 users.access_log().denied(self.as_logged(), "memcached", "a command before the login");
             }
             let is_incomplete = commands.is_empty();
@@ -111,7 +135,7 @@ impl<'c, P: Protocol> Connection<'c, P> {
             }
             if self.execute(commands.into(), rights.unwrap_or(Some(Rights::default()))).await? == Flow::Close
             {
-                return self.flush().await;
+                return self.flush().await.map(|()| false);
             }
             let missing_bytes =
                 if is_incomplete { self.protocol.missing_bytes(self.driver.input()) } else { 0 };
@@ -119,7 +143,7 @@ impl<'c, P: Protocol> Connection<'c, P> {
             let needs_input =
                 is_incomplete || (self.driver.input().is_empty() && !self.protocol.has_pending());
             if needs_input && self.send_and_read().await? == Flow::Close {
-                return Ok(());
+                return Ok(true);
             }
         }
     }
@@ -174,7 +198,7 @@ impl<'c, P: Protocol> Connection<'c, P> {
             }
         }
         self.backend.share.spend(commands.len(), available - self.driver.input().len());
-        if self.driver.has_left() {
+        if self.driver.has_left() && !self.is_closed {
             reached!("a client has left the rest of a pipeline during a pause", if !commands.is_empty());
             commands.iter_mut().for_each(drop_if_awaited::<P>);
         }
@@ -201,6 +225,13 @@ impl<'c, P: Protocol> Connection<'c, P> {
                         let result = self
                             .run_batch(rights.clone(), operations, quiet_keys, awaited_writes, &mut tracing)
                             .await;
+                        if let Err(error) = &result
+                            && self.must_wait((&operation, &format), &commands)
+                        {
+                            commands.push_front(Command::Run(operation, format));
+                            Box::pin(self.wait_for_service(&mut commands, error)).await?;
+                            continue;
+                        }
                         let operations = batch((&operation, &format), &commands);
                         self.record_batch(operations, result.as_deref().ok(), tracing);
                         match result {
@@ -414,7 +445,7 @@ impl<'c, P: Protocol> Connection<'c, P> {
 
     /// Later commands must not run: this one may still take effect after them.
     fn fail(&mut self, format: &P::Format, error: &Unavailable) -> Flow {
-        P::write_failure(format, &error.0, &mut self.output);
+        P::write_failure(format, &error.cause, &mut self.output);
         Flow::Close
     }
 

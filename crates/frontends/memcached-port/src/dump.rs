@@ -59,7 +59,7 @@ impl Dump {
             _ => None,
         };
         let page = match ReplyDecoder::default().decode(&mut &replies[..]).map_err(Unavailable::of)? {
-            Some(Reply::Error(error)) => return Err(Unavailable(error)),
+            Some(Reply::Error(error)) => return Err(Unavailable::of(error)),
             Some(Reply::List(ref parts)) if let [next, Reply::List(keys)] = &parts[..] => {
                 text(next).zip(keys.iter().map(text).collect())
             }

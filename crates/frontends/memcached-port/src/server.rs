@@ -5,19 +5,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keyspaces::Keyspaces;
-use service_kit::{DEFAULT, Host};
+use service_kit::Host;
 use serving::health::Report;
 use serving::prometheus::{Collector, Text as Page};
 use serving::requests::Client;
 use serving::routes::Pending;
 use serving::{ConnectionDriver, Handler, Peer, Shutdown, Stream, Traffic};
 use tokio::io::AsyncReadExt;
+use tokio::time::timeout_at;
 
 use crate::backend::Backend;
 use crate::binary::{self, Binary};
 use crate::connection::Connection;
 use crate::stats::{Call, Class, Ending};
 use crate::text::Text;
+
+/// Clients wait for a starting member only in its first moments, which are enough for a small cache. Later they are refused at once.
+/// They stay away from a server that refuses them, some for a minute.
+const START_GRACE: Duration = Duration::from_secs(1);
 
 /// The memcached service of one member. Cheap to clone.
 #[derive(Clone)]
@@ -57,29 +62,26 @@ impl Memcached {
 
     async fn converse(&self, mut stream: Box<dyn Stream>, peer: &Peer) -> io::Result<()> {
         let backend = &*self.0;
+        let lifecycle = self.1.lifecycle();
         let first_byte = async {
-            // Until it has caught up, this member may not know that authentication is on. It waits before it reads, so that the stream
-            // marks the input of a client that leaves meanwhile.
-            let default = backend.host.keyspace(DEFAULT).map_err(io::Error::other)?;
-            default.caught_up().await.map_err(io::Error::other)?;
-            stream.read_u8().await
+            // It waits before it reads, so that the stream marks the input of a client that leaves meanwhile.
+            let is_open = timeout_at(backend.started + START_GRACE, backend.opened()).await.is_ok();
+            stream.read_u8().await.map(|byte| (is_open, byte))
         };
-        let first_byte = tokio::select! {
-            byte = first_byte => byte?,
-            () = self.1.requested() => return Ok(()),
+        let Some((is_open, first_byte)) = lifecycle.first_request(first_byte).await.transpose()? else {
+            return Ok(());
         };
-        if backend.is_cut_off() || budget::withdrawal::sends_clients_away() {
-            // Closing with the request unread resets the connection. Clients leave a server for that, and not for `SERVER_ERROR`.
-            sim_hooks::reached!("a member that is cut off resets a memcached connection");
+        let is_refused = !is_open || backend.is_cut_off() || budget::withdrawal::sends_clients_away();
+        if is_refused {
+            sim_hooks::reached!("a member that is cut off resets a memcached connection", if is_open);
             let call = Call::new(Class::Other, Ending::Unavailable);
             backend.stats.record(Client::at(peer.address.ip()), &call, Duration::ZERO, None);
-            return Ok(());
         }
-        let driver = ConnectionDriver::new(stream, &[first_byte], peer, self.1.lifecycle());
+        let driver = ConnectionDriver::new(stream, &[first_byte], peer, lifecycle);
         let driver = driver.with_share(&backend.share);
         match first_byte {
-            binary::MAGIC => Connection::<Binary>::new(backend, driver, peer).run().await,
-            _ => Connection::<Text>::new(backend, driver, peer).run().await,
+            binary::MAGIC => Connection::<Binary>::new(backend, driver, peer).run(is_refused).await,
+            _ => Connection::<Text>::new(backend, driver, peer).run(is_refused).await,
         }
     }
 }

@@ -1,15 +1,19 @@
 //! Sends one batch of a connection's commands to a shard.
 
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use redis_machine::{Commands, Error, Outcome, Reader, Request};
 use redis_store::{Company, Label, Mode, RunError, unix_ms};
 
 use crate::meter::operation_name;
-use crate::session::Session;
+use crate::session::{ReplyMode, Session};
 
 /// Answers `PING` and `ECHO` on a member that does not host the shard.
 static EMPTY_SHARD: LazyLock<Reader> = LazyLock::new(Reader::default);
+
+/// Between two attempts of writes that wait for a leader.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Why a batch has no outcome.
 pub(crate) enum Failure {
@@ -46,6 +50,18 @@ pub(crate) fn company_of(session: &Session) -> Company {
     Company { is_anonymous, label }
 }
 
+/// Whether the pipeline is tried again after the shard was unavailable. A client that has turned its replies off would not see the
+/// refusal. Its connection is not read meanwhile, so it is slowed down once the socket is full.
+pub(crate) fn waits_for_leader(session: &Session, shard: usize) -> bool {
+    let is_unobserved =
+        session.reply_mode == ReplyMode::Off || session.pipeline.steps.iter().all(|it| it.is_muted);
+    session.pipeline.has_muted_write()
+        && is_unobserved
+        && session.shards.link(shard).leader().is_none()
+        && !session.hub.is_closed()
+        && session.hub.shards().shares(shard, &session.shards)
+}
+
 /// Runs `commands` on a shard, which may refuse some. They are left as they were.
 pub(crate) async fn execute(
     session: &Session,
@@ -63,7 +79,7 @@ pub(crate) async fn execute(
         return Ok(outcome);
     }
     let mut request = Request::Batch(batch);
-    let result = if mode == Mode::Log {
+    let mut result = if mode == Mode::Log {
         let tried = if session.pipeline.needs_trial() { link.try_as_read(&request).await } else { None };
         match tried {
             Some(outcome) => Ok(outcome),
@@ -72,6 +88,11 @@ pub(crate) async fn execute(
     } else {
         link.run(&mut request, mode).await
     };
+    while matches!(result, Err(RunError::Unavailable(_))) && waits_for_leader(session, shard) {
+        sim_hooks::reached!("a Redis write that asks for no reply waits for a quorum");
+        tokio::time::sleep(RETRY_INTERVAL).await;
+        result = Box::pin(link.run(&mut request, mode)).await;
+    }
     if let Request::Batch(batch) = request {
         *commands = batch.commands;
     }

@@ -42,6 +42,8 @@ pub(crate) enum Mail {
     SuspendPop { until: tokio::time::Instant, pending: Arc<()> },
     /// Sentinel's events, for the client to pick from.
     Sentinel(Arc<[Event]>),
+    /// The port is about to close.
+    Leaving,
     /// Another server has replaced the keyspace.
     Replaced,
     /// Users or roles have changed. Their change may wait until the blocked command is found allowed, or is withdrawn.

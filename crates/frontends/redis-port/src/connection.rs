@@ -10,7 +10,7 @@ use futures_util::future::join;
 use redis_machine::Request;
 use redis_store::{Answer, Mode, Receipt};
 use serving::ConnectionDriver;
-use serving::lifecycle::{ClientLeft, Delay, RoundTime, count_abandoned_writes};
+use serving::lifecycle::{ClientLeft, Delay, Peeked, RoundTime, count_abandoned_writes};
 use sim_hooks::{planted, reached};
 use tokio::time::{timeout, timeout_at};
 use trace_spans::Span;
@@ -24,8 +24,8 @@ use crate::meter::Ending;
 use crate::oversized::Oversized;
 use crate::parser::{Limits, Parser};
 use crate::pipeline::{Pipeline, may_write};
-use crate::session::{Blocked, Session};
-use crate::{departure, dispatch, lookahead, moves, recording};
+use crate::session::{Blocked, ReplyMode, Session};
+use crate::{departure, dispatch, lookahead, moves, recording, redirect, unsent_pop};
 
 /// Clients send a whole pipeline before they read, so replies may pile up this far. Beyond it no more commands are run.
 const REPLY_BACKLOG_MAX: usize = 256 << 20;
@@ -73,6 +73,7 @@ impl<'a> Connection<'a> {
         let mut departures = departure::begin(&self.session);
         if is_orderly && self.session.blocked.is_some() {
             Box::pin(departure::withdraw_wait(&mut self.session)).await;
+            self.put_back_if_left().await;
         }
         if self.session.wait.is_some() || !self.session.pipeline.steps.is_empty() {
             recording::record_unfinished(&mut self.session, Ending::Unanswered(None), Span::default(), None);
@@ -80,18 +81,60 @@ impl<'a> Connection<'a> {
         if self.session.blocked.is_none() && !self.session.is_in_doubt {
             departures.clear();
         }
+        if self.session.hub.is_leaving() {
+            self.driver.close_with_next_reply();
+        }
         let is_delivered = is_orderly && self.drain(0).await.is_ok();
-        let Connection { session, driver, .. } = self;
+        if is_delivered && self.may_be_writing_unanswered() {
+            Box::pin(self.run_last_writes()).await;
+        }
+        let Connection { mut session, driver, .. } = self;
         let close = async move {
             if is_delivered {
                 driver.close().await;
             }
         };
         let forget = async {
-            departure::forget(&session).await;
+            departure::forget(&mut session).await;
             drop(departures);
         };
         Box::pin(join(close, forget)).await;
+    }
+
+    /// Whether the port is closing under a client that reads nothing, and so goes on sending.
+    fn may_be_writing_unanswered(&self) -> bool {
+        let session = &self.session;
+        session.hub.is_leaving()
+            && session.reply_mode != ReplyMode::On
+            && !(self.driver.has_ended() || session.is_in_doubt || session.login.is_withdrawn)
+            && session.login.check_contact().is_ok()
+            && session.blocked.is_none()
+    }
+
+    /// Closes the socket, and runs the writes without a reply that have arrived until then.
+    async fn run_last_writes(&mut self) {
+        self.driver.close_keeping_input().await;
+        self.driver.begin_round(false).await;
+        self.session.round = self.driver.round();
+        self.session.is_closing = false;
+        _ = self.run_commands().await; // the connection has ended anyway
+    }
+
+    /// Call it before a reply is sent that may be of a pop.
+    async fn put_back_if_left(&mut self) {
+        if self.session.unsent_pop.is_some() && (self.driver.has_ended() || self.driver.peek() == Peeked::End)
+        {
+            Box::pin(unsent_pop::put_back(&mut self.session)).await;
+        }
+    }
+
+    /// Whether the connection can end together with the replies in hand, without its client noticing.
+    fn can_close_with_reply(&mut self) -> bool {
+        self.unsent() > 0
+            && self.driver.input().is_empty()
+            && redirect::is_between_requests(&self.session)
+            // A long pipeline arrives in pieces.
+            && self.driver.peek() != Peeked::Input
     }
 
     async fn converse(&mut self) -> Result<(), Gone> {
@@ -134,6 +177,9 @@ impl<'a> Connection<'a> {
                 self.send_early().await;
             }
             self.run_commands().await?;
+            if self.session.unsent_pop.is_some() {
+                self.put_back_if_left().await;
+            }
             if self.session.is_downloading {
                 return Box::pin(self.send_file()).await;
             }
@@ -146,7 +192,18 @@ impl<'a> Connection<'a> {
             if self.session.is_closing || self.driver.has_ended() || self.session.client.is_closed() {
                 self.session.is_closing = true;
                 read_mail(&mut self.session).await;
+                self.put_back_if_left().await;
                 return Ok(());
+            }
+            if self.session.hub.is_leaving() {
+                if self.session.blocked.is_some() {
+                    Box::pin(departure::end_wait_for_stop(&mut self.session)).await;
+                    continue;
+                }
+                if self.can_close_with_reply() {
+                    reached!("a stop closes a connection together with a reply");
+                    return Ok(());
+                }
             }
             if self.session.blocked.is_some() && self.session.hub.is_replaced() {
                 Box::pin(departure::end_wait_in_replaced(&mut self.session)).await;
@@ -303,7 +360,10 @@ impl<'a> Connection<'a> {
     async fn unless_abandoned(&mut self, shard: usize, answer: Option<Answer<'_>>) -> Result<(), Gone> {
         let watch = self.driver.watch(bytes_each(&self.session), can_be_abandoned(&self.session));
         let (shards, session) = (self.session.shards.clone(), &mut self.session);
-        let delay = || Delay::of(shards.link(shard).leader().is_none(), shards.link(shard).is_congested());
+        // A pop that is dropped while it is in the log loses its element. One that runs to its end can put it back.
+        let is_pop = matches!(&session.pipeline.steps[..], [only] if unsent_pop::is_pop(only.spec));
+        let link = shards.link(shard);
+        let delay = || Delay::of(link.leader().is_none(), !is_pop && link.is_congested());
         let result = {
             let run = pin!(async {
                 match answer {
@@ -480,6 +540,7 @@ impl<'a> Connection<'a> {
 
     /// Ready when everything has been sent.
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Gone>> {
+        self.session.unsent_pop = None; // SentOrPutBack
         if self.session.chunks.bytes() > 0 {
             let (stream, sent) = self.driver.writer();
             ready!(self.session.chunks.poll_write(cx, stream, sent)).map_err(|_| Gone)?;

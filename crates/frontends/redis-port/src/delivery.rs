@@ -4,18 +4,19 @@ use std::pin::pin;
 use std::time::Duration;
 
 use redis_machine::{Commands, Error, LargeValues, Outcome, Output, Request, ScriptReads, flag, slot_of};
-use redis_store::{Answer, Mode, Replies};
+use redis_store::{Answer, Mode, Replies, RunError};
 use serving::lifecycle::RoundTime;
 use sim_hooks::{knob, reached};
 use trace_spans::{Span, TraceId};
 
-use crate::batches::{Failure, execute, propose};
+use crate::batches::{Failure, execute, propose, waits_for_leader};
 use crate::chunks::BatchChunks;
 use crate::client::Mail;
 use crate::meter::Ending;
 use crate::pipeline::Step;
 use crate::recording::{self, record_batch, record_wait};
 use crate::session::{Blocked, Session, WaitPlace, Watches};
+use crate::unsent_pop::{self, UnsentPop};
 use crate::{commands, invalidations, local_reads, lookahead, moves, sentinel};
 
 /// Longer timeouts are the same as none.
@@ -65,11 +66,32 @@ pub(crate) async fn flush(session: &mut Session) {
                 Box::pin(finish_last_step(session, shard, &mut outcome)).await;
             }
             let trace = recording::end_span(session, &mut span, Replies::of(&outcome));
+            let pop_reply_len = slow_pop_reply_len(session, &outcome);
             deliver(session, shard, outcome, trace);
+            if let Some(len) = pop_reply_len {
+                let end = session.out.bytes.len();
+                let command = last_command(&session.pipeline.commands);
+                session.unsent_pop = Some(UnsentPop { command, reply: end - len..end });
+            }
         }
         Err(failure) => fail_traced(session, failure, span, None),
     }
     session.pipeline.clear();
+}
+
+/// The length of the pipeline's last reply, if that ends the output, and is of a pop whose client has had time to leave.
+fn slow_pop_reply_len(session: &Session, outcome: &Outcome) -> Option<usize> {
+    let pipeline = &session.pipeline;
+    let last = pipeline.steps.last().filter(|_| pipeline.is_sealed)?;
+    let is_last_reply = !last.is_muted
+        && !session.tracking.is_on
+        && pipeline.interjections.last().is_none_or(|(steps, _)| *steps < pipeline.steps.len());
+    let has_popped = unsent_pop::is_pop(last.spec) && outcome.blocked_ms.is_none();
+    if !(is_last_reply && has_popped) || RoundTime::now().since(session.round) < unsent_pop::PROMPT_MAX {
+        return None;
+    }
+    let start = outcome.ends.iter().nth_back(1).copied().unwrap_or(0);
+    Some(outcome.ends.last()? - start)
 }
 
 /// Runs a pipeline that changes nothing and writes its replies, without waiting. Returns `false` if it needs [`flush`] instead.
@@ -97,6 +119,9 @@ pub(crate) fn deliver_merged(session: &mut Session, answer: Answer<'_>) -> bool 
 pub(crate) async fn finish_merged(session: &mut Session, answer: Answer<'_>) {
     let result = match answer.outcome() {
         Ok(None) => return flush(session).await,
+        Err(RunError::Unavailable(_)) if waits_for_leader(session, session.pipeline.shard.unwrap_or(0)) => {
+            return flush(session).await;
+        }
         Ok(Some(outcome)) => {
             let shard = session.pipeline.shard.unwrap_or(0);
             let commands = session.pipeline.commands.clone();
@@ -362,11 +387,15 @@ fn write_push(session: &mut Session, mail: Mail) {
 pub(crate) fn finish_wait(session: &mut Session, reply: &[u8]) {
     let Some(blocked) = session.blocked.take() else { return };
     record_wait(session, reply.strip_prefix(b"-").map_or(Ending::Succeeded, Ending::Failed), reply.len());
+    let start = session.out.bytes.len();
     if !blocked.is_muted {
         session.out.bytes.extend_from_slice(reply);
     }
     if blocked.is_tracked {
         invalidations::repeat_after_wait(session, &blocked);
+    }
+    if !blocked.is_muted && unsent_pop::is_pop(blocked.spec) {
+        session.unsent_pop = Some(UnsentPop { command: blocked.command, reply: start..start + reply.len() });
     }
     if session.tracking.is_on {
         session.hub.await_invalidations();

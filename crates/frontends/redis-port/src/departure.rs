@@ -1,7 +1,7 @@
 //! Ends what the shards remember of a client, in the one order that loses no job.
 //!
 //! ```text
-//!   stop reading ──▶ withdraw the wait through the log ──▶ deliver what was decided ──▶ close ──▶ the shards forget the rest
+//!   stop reading ──▶ withdraw the wait through the log ──▶ deliver what was decided, or put it back ──▶ close ──▶ the shards forget the rest
 //! ```
 //!
 //! Every close by the server takes this way: a stop, `CLIENT KILL`, changed rights, a reshard, a change of the replica. If the socket is
@@ -13,7 +13,7 @@ use std::time::Duration;
 use redis_machine::{Output, Request};
 use redis_store::{Link, Mode};
 use serving::lifecycle::DRAIN_TIMEOUT;
-use sim_hooks::reached;
+use sim_hooks::{planted, reached};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -24,6 +24,7 @@ use crate::meter::Ending;
 use crate::recording::record_wait;
 use crate::replacement::REPLACED;
 use crate::session::{Blocked, Session};
+use crate::unsent_pop;
 
 /// Between two attempts to propose.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -122,9 +123,28 @@ pub(crate) async fn end_wait_in_replaced(session: &mut Session) {
     session.is_closing |= session.blocked.is_some();
 }
 
+/// Answers a command that waits at a port that is about to close, as if its time were up.
+///
+/// A command without a timeout never gets that answer, and its caller may not expect it. Its connection ends instead.
+pub(crate) async fn end_wait_for_stop(session: &mut Session) {
+    let Some(Blocked { deadline, is_muted, .. }) = session.blocked else { return };
+    planted!(StopDropsServedJobs => let deadline = deadline.filter(|_| false));
+    if deadline.is_some() && withdraw_wait(session).await {
+        reached!("a stop answers a wait with null");
+        let mut out = Output::new(session.out.is_resp3);
+        out.null_array();
+        record_wait(session, Ending::Succeeded, out.bytes.len());
+        if !is_muted {
+            session.out.bytes.append(&mut out.bytes);
+        }
+        session.published = None;
+    }
+    session.is_closing |= session.blocked.is_some();
+}
+
 /// Makes the shards forget the client. It tries for as long as they may remember it, unless the port closes.
-pub(crate) async fn forget(session: &Session) {
-    let hub = &session.hub;
+pub(crate) async fn forget(session: &mut Session) {
+    let hub = session.hub.clone();
     for shard in shards_with_state(session) {
         let link = session.shards.link(shard);
         let mut request = Request::Disconnect(session.id());
@@ -136,7 +156,13 @@ pub(crate) async fn forget(session: &Session) {
             sleep(RETRY_INTERVAL).await;
         }
     }
+    // A wait that could not be withdrawn before the socket closed may have been served since.
+    if let Some(Mail::Served(reply)) = session.client.take_mail(|mail| matches!(mail, Mail::Served(_))).pop()
+    {
+        finish_wait(session, &reply);
+    }
     hub.disconnect(&session.client);
+    unsent_pop::put_back(session).await;
 }
 
 /// A mirror cannot propose. Its source forgets this member's clients, since it never hears from them.

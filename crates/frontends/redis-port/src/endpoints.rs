@@ -117,7 +117,8 @@ impl Hub {
         leader.filter(|leader| self.is_up(*leader)).and_then(|leader| find(&endpoints, leader)).or_else(
             || {
                 let hosts = self.hosts(shard);
-                let is_out = shards.link(shard).local().is_some_and(|local| local.node().outage().is_some());
+                let is_out = self.is_leaving()
+                    || shards.link(shard).local().is_some_and(|local| local.node().outage().is_some());
                 let hosts: Vec<_> =
                     hosts.into_iter().filter(|it| !is_out || it.member != self.member()).collect();
                 find(&hosts, self.member())

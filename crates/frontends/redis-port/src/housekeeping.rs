@@ -37,6 +37,7 @@ pub(crate) fn start(hub: &Arc<Hub>) -> JoinSet<()> {
         serving::supervise("Redis statistics", hub.clone(), measure),
         serving::supervise("Redis leadership", hub.clone(), past_leaders::watch),
         serving::supervise("Redis failover notices", hub.clone(), sentinel::events::watch),
+        serving::supervise("Redis ports of replicas", hub.clone(), sentinel::events::watch_ports),
         serving::supervise("releasing Redis clients", hub.clone(), health::release_waiting_clients),
         serving::supervise("Redis space checks", hub.clone(), health::watch_room),
         serving::supervise("Redis waits", hub.clone(), health::watch_waits),

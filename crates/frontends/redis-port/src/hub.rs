@@ -1,7 +1,7 @@
 //! What the connections to one keyspace share on this member.
 
 use std::cell::LazyCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -55,6 +55,8 @@ pub(crate) struct Hub {
     /// What Sentinel's subscribers were last told.
     pub(crate) sentinel_view: Mutex<Option<View>>,
     pub(crate) named_leader: Mutex<NamedLeader>,
+    /// The hosts that have been down, and whose port has not answered since.
+    pub(crate) closed_ports: Mutex<BTreeSet<NodeId>>,
     /// The figures of this member's replicas as of the last second, for readers that cannot wait for a script to end.
     pub(crate) recent_statistics: Mutex<Vec<(usize, redis_machine::Statistics)>>,
     pub(crate) tracker: Mutex<Tracker>,
@@ -66,6 +68,7 @@ pub(crate) struct Hub {
     pub(crate) published_users: AtomicU64,
     clients: Mutex<BTreeMap<u64, Arc<Client>>>,
     last_client_id: AtomicU64,
+    is_leaving: AtomicBool,
     is_closed: AtomicBool,
     monitors: Mutex<Vec<Arc<Client>>>,
     pub(crate) has_monitors: AtomicBool,
@@ -101,6 +104,7 @@ impl Hub {
             replacement: ReplacementState::default(),
             sentinel_view: Mutex::default(),
             named_leader: Mutex::default(),
+            closed_ports: Mutex::default(),
             recent_statistics: Mutex::default(),
             tracker: Mutex::default(),
             pause: watch::Sender::default(),
@@ -109,6 +113,7 @@ impl Hub {
             published_users: AtomicU64::new(0),
             clients: Mutex::default(),
             last_client_id: AtomicU64::new(0),
+            is_leaving: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
             monitors: Mutex::default(),
             has_monitors: AtomicBool::new(false),
@@ -225,6 +230,17 @@ impl Hub {
         lock(&self.clients).remove(&client.id);
         self.set_monitor(client, false);
         self.stop_tracking(client.id);
+    }
+
+    /// Has every connection end its wait, and close together with a reply, now and in future.
+    pub(crate) fn begin_leaving(&self) {
+        self.is_leaving.store(true, Ordering::SeqCst);
+        self.clients().iter().for_each(|client| client.send(Mail::Leaving));
+    }
+
+    #[inline]
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.is_leaving.load(Ordering::SeqCst)
     }
 
     /// Closes every connection, now and in future.

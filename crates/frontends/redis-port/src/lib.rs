@@ -46,6 +46,7 @@ mod past_leaders;
 mod pipeline;
 mod planted;
 mod recording;
+mod redirect;
 mod replacement;
 mod reply_elements;
 mod request_cost;
@@ -61,6 +62,7 @@ mod subscriber_counts;
 mod summary;
 mod tracking;
 mod unknown_commands;
+mod unsent_pop;
 
 pub use parser::{Limits, Parser};
 pub use server::Ports;

@@ -17,8 +17,8 @@ sim_hooks::bugs! {
     ReplacedKeyspaceStaysMaster,
     /// A stop or `CLIENT KILL` closes a blocked client's socket before its wait is withdrawn, so a job that is popped for it is lost
     StopDropsServedJobs,
-    /// Sentinel names the next master while a stopping one still owes replies, so clients that switch at once lose them
-    SentinelLeavesDrainingMaster,
+    /// An element that is popped after its client has closed the connection is lost
+    UnsentPopIsLost,
     /// After a leader move, the old master pops jobs for clients that are leaving it
     DeposedMasterKeepsPopping,
     /// After a leader move, a Redis Cluster client's listings miss that shard

@@ -20,7 +20,6 @@ use types::sync::lock;
 use crate::access::{PROTECTED_MODE, follow_auth_option, is_kept_out, requires_login};
 use crate::connection::Connection;
 use crate::followers::Orphans;
-use crate::housekeeping;
 use crate::hub::Hub;
 use crate::past_leaders::{self, PAST_LEADERS};
 use crate::sentinel::handover::{
@@ -29,9 +28,14 @@ use crate::sentinel::handover::{
 use crate::sentinel::port::SENTINEL_SUFFIX;
 use crate::session::Session;
 use crate::summary::Summary;
+use crate::{housekeeping, redirect};
 
-/// How long a new connection waits for the keyspace to be created or loaded.
-const START_WAIT: Duration = Duration::from_secs(10);
+/// How long a new connection to a member that is ready waits for a keyspace that is being created. No other member could serve it.
+const CREATION_WAIT: Duration = Duration::from_secs(10);
+
+/// How long the port stays closed until the leader is known, and how often it looks. Its Sentinel would name its own member meanwhile.
+const LEADER_WAIT: Duration = Duration::from_secs(1);
+const LEADER_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The families that have a twin with a series for each shard, and the twin's help text.
 const BY_SHARD: [(&str, &str); 5] = [
@@ -59,6 +63,7 @@ struct Server {
     hub: watch::Receiver<Option<Arc<Hub>>>,
     orphans: Arc<Orphans>,
     shutdown: Shutdown,
+    opened: Instant,
 }
 
 /// All Redis ports of a member.
@@ -110,15 +115,9 @@ impl Ports {
             }
         });
         let weak = Arc::downgrade(&ports);
-        let registration = ports.host.rpc().serve(&IS_DRAINING, move |keyspace| {
-            let hubs = weak.upgrade().map(|ports| lock(&ports.hubs).clone()).unwrap_or_default();
-            let mut hubs = hubs.iter().filter_map(Weak::upgrade);
-            std::future::ready(Ok(hubs.any(|hub| hub.name == keyspace && is_draining(&hub))))
+        ports.host.serve_peers(&IS_DRAINING, move |keyspace| {
+            std::future::ready(open_hub(&weak, &keyspace).map(|hub| is_draining(&hub)))
         });
-        ports.host.spawn_until_drained(Box::pin(async move {
-            let _registration = registration;
-            std::future::pending().await
-        }));
         ports
     }
 
@@ -135,6 +134,7 @@ impl Ports {
             hub: current.subscribe(),
             orphans: self.orphans.clone(),
             shutdown: tasks.shutdown(),
+            opened: Instant::now(),
         };
         for listener in listeners {
             tasks.spawn(acceptor.clone().run(listener, server.clone()));
@@ -144,9 +144,16 @@ impl Ports {
         }
         let ports = self.clone();
         tasks.spawn(async move {
+            let finished = async {
+                server.shutdown.requested().await;
+                let hub = current.borrow().clone();
+                if let Some(hub) = hub {
+                    redirect::finish(&hub).await;
+                }
+            };
             tokio::select! {
                 () = ports.follow(&server.name, &acceptor.traffic, &current) => {}
-                () = server.shutdown.requested() => {}
+                () = finished => {}
             }
             current.send_replace(None).inspect(|hub| hub.close());
         });
@@ -213,6 +220,11 @@ impl Ports {
         for shard in links {
             tokio::time::timeout_at(deadline, shard.link.attached()).await.ok();
         }
+        let deadline = tokio::time::Instant::now() + LEADER_WAIT;
+        let lacks_master = || hub.shards().count() == 1 && hub.shards().link(0).leader().is_none();
+        while lacks_master() && tokio::time::Instant::now() < deadline {
+            tokio::time::sleep(LEADER_INTERVAL).await;
+        }
         past_leaders::copy_from_peers(hub).await;
         hub.refresh_settings().await;
         hub.refresh_replacement().await;
@@ -221,7 +233,7 @@ impl Ports {
         self.orphans.forget(&hub.name);
         current.send_replace(Some(hub.clone()));
         let _housekeeping = housekeeping::start(hub);
-        std::future::pending().await
+        redirect::run(hub, self.host.shutdown().lifecycle().redirect()).await
     }
 }
 
@@ -339,7 +351,9 @@ impl Collector for Ports {
 
 impl Server {
     async fn serve_client(mut self, stream: Box<dyn Stream>, peer: Peer) {
-        let started = tokio::time::timeout(START_WAIT, self.hub.wait_for(Option::is_some));
+        // Clients ask one Sentinel after the other, and some hold all commands meanwhile.
+        let wait = if self.shutdown.lifecycle().is_starting() { Duration::ZERO } else { CREATION_WAIT };
+        let started = tokio::time::timeout(wait, self.hub.wait_for(Option::is_some));
         let hub = tokio::select! {
             biased;
             hub = started => hub.ok().and_then(|hub| hub.ok()?.clone()),
@@ -365,7 +379,10 @@ impl Server {
             }
             None => {
                 self.orphans.note_attempt(&self.name, peer.address.ip());
-                serving::refusals::note_failure("Redis connections", crate::failures::NOT_SERVED);
+                // Refusals are a part of every restart, and say nothing about the member's health unless they last.
+                if self.opened.elapsed() >= CREATION_WAIT {
+                    serving::refusals::note_failure("Redis connections", crate::failures::NOT_SERVED);
+                }
                 Error::with_code(
                     "LOADING",
                     format_args!(

@@ -19,6 +19,7 @@ use crate::pipeline::{Pipeline, Transaction};
 use crate::recording::Wait;
 use crate::sentinel::Subscriptions;
 use crate::shards::Shards;
+use crate::unsent_pop::UnsentPop;
 
 /// Between two attempts to send a blocked command whose slot is moving. Each is a write to the log.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(5);
@@ -142,6 +143,7 @@ pub(crate) struct Session {
     pub(crate) taken_ahead: Vec<Taken>,
     pub(crate) transaction: Option<Transaction>,
     pub(crate) blocked: Option<Blocked>,
+    pub(crate) unsent_pop: Option<UnsentPop>,
     pub(crate) watches: Option<Watches>,
     pub(crate) subscriptions: [usize; 3],
     /// Only on Sentinel's port, whose subscriptions no shard knows of.
@@ -205,6 +207,7 @@ impl Session {
             taken_ahead: Vec::new(),
             transaction: None,
             blocked: None,
+            unsent_pop: None,
             watches: None,
             subscriptions: [0; 3],
             sentinel: None,

@@ -26,7 +26,8 @@ use crate::watchers::{Topic, Watchers};
 
 /// How long a request waits for the local copy to catch up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
-const START_WAIT: Duration = Duration::from_secs(5);
+/// How long a request waits for `system` to be created.
+const CREATION_WAIT: Duration = Duration::from_secs(5);
 
 type GossipPorts = Box<dyn Fn(&Node) -> Option<u16> + Send + Sync>;
 
@@ -231,13 +232,19 @@ impl Registry {
         self.reach(0).await
     }
 
-    /// Gives a restarted member a moment to open `system`.
-    pub(crate) async fn wait_for_start(&self) {
+    /// Waits for a `system` that is being created. A member that is still starting says so at once instead.
+    pub(crate) async fn wait_for_system(&self) -> Result<(), ApiError> {
         if let Backend::Member(host) = &self.backend
             && host.system().is_err_and(|error| error.status == StatusCode::SERVICE_UNAVAILABLE)
         {
-            tokio::time::timeout(START_WAIT, host.wait_for_system()).await.ok();
+            if host.shutdown().lifecycle().is_starting() {
+                // As Consul does without a leader. Its clients try again after this status.
+                let status = StatusCode::INTERNAL_SERVER_ERROR;
+                return Err(ApiError::new(status, "unavailable", "the member is loading the registry"));
+            }
+            tokio::time::timeout(CREATION_WAIT, host.wait_for_system()).await.ok();
         }
+        Ok(())
     }
 
     /// A copy with every change that was acknowledged before this call.

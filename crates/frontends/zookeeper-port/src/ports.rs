@@ -28,8 +28,11 @@ use crate::service::Service;
 use crate::word_only::word_only;
 use crate::words::Word;
 
-/// How long a new connection waits for the keyspace to be created or loaded, and a new session for an election.
-const START_WAIT: Duration = Duration::from_secs(3);
+/// How long a new connection to a member that is ready waits for the keyspace to be created, and a new session for an election.
+const SERVICE_WAIT: Duration = Duration::from_secs(3);
+
+/// A start that takes longer is worth an operator's attention.
+const ORDINARY_START: Duration = Duration::from_secs(10);
 
 /// How long a new connection waits for the catalog, if this member does not know the keyspace.
 const LOCATE_WAIT: Duration = Duration::from_millis(500);
@@ -55,6 +58,7 @@ pub struct Ports {
 struct Server {
     service: Current,
     shutdown: Shutdown,
+    opened: Instant,
     /// The subject of the client's certificate.
     subject: Option<String>,
 }
@@ -72,10 +76,12 @@ impl Ports {
     pub fn new(host: Host, keyspaces: Keyspaces, forwarder: Forwarder, acceptor: Acceptor) -> Arc<Ports> {
         let ports = Arc::new(Ports { host, keyspaces, forwarder, acceptor, services: Mutex::default() });
         let serving = ports.clone();
+        let opened = Instant::now();
         ports.forwarder.serve(PROTOCOL, move |Incoming { stream, keyspace, mut origin, shutdown }| {
             let stream = shutdown.lifecycle().guard_marking(Box::new(stream), &mut origin.peer.abandonment);
             let stream = word_only(stream, origin.peer.abandonment.clone());
-            let server = Server { service: serving.service(&keyspace), shutdown, subject: origin.subject };
+            let server =
+                Server { service: serving.service(&keyspace), shutdown, opened, subject: origin.subject };
             server.serve(stream, origin.peer)
         });
         ports
@@ -83,7 +89,12 @@ impl Ports {
 
     /// Serves the keyspace `name` on `listeners` until `tasks` are stopped.
     pub fn serve(self: &Arc<Self>, name: &str, listeners: Vec<Listener>, tasks: &mut Tasks) {
-        let server = Server { service: self.service(name), shutdown: tasks.shutdown(), subject: None };
+        let server = Server {
+            service: self.service(name),
+            shutdown: tasks.shutdown(),
+            opened: Instant::now(),
+            subject: None,
+        };
         let handler = PortHandler { forwarder: self.forwarder.clone(), keyspace: name.into(), server };
         let acceptor = Acceptor { shutdown: tasks.shutdown(), ..self.acceptor.clone() };
         for listener in listeners {
@@ -181,13 +192,16 @@ impl Server {
 
     /// The protocol has no refusal: the connection closes, and the client tries again.
     async fn serve_session(mut self, driver: &mut ConnectionDriver<'static>, peer: Peer) {
-        let started = timeout(START_WAIT, self.service.wait_for(Option::is_some)).await;
+        // A starting member sends its clients on at once: they know other members, and their sessions are running out.
+        let is_starting = self.shutdown.lifecycle().is_starting();
+        let wait = if is_starting { Duration::ZERO } else { SERVICE_WAIT };
+        let started = timeout(wait, self.service.wait_for(Option::is_some)).await;
         let service = started.ok().and_then(|service| service.ok()?.clone());
         // A client that has a session must not spend its timeout here, and is sent on at once.
         if let Some(service) = service.as_ref().filter(|service| service.is_electing())
             && peek_handshake(driver).await.is_some_and(|request| request.session == 0)
         {
-            timeout(START_WAIT, service.election_ended()).await.ok();
+            timeout(SERVICE_WAIT, service.election_ended()).await.ok();
         }
         if let Some(service) = service.as_ref().filter(|service| service.is_stalled()) {
             // A client that knows no other member keeps its session for as long as it keeps trying.
@@ -197,7 +211,10 @@ impl Server {
             return tracing::debug!(client = %peer.address, "refused a ZooKeeper client: the replica has stalled");
         }
         let Some(service) = service.filter(|service| service.is_serving()) else {
-            serving::refusals::note_failure("ZooKeeper connections", crate::failures::NOT_SERVED);
+            // Refusals are a part of every restart, and say nothing about the member's health unless they last.
+            if !is_starting || self.opened.elapsed() >= ORDINARY_START {
+                serving::refusals::note_failure("ZooKeeper connections", crate::failures::NOT_SERVED);
+            }
             return tracing::debug!(client = %peer.address, "refused a ZooKeeper client: the keyspace is not served");
         };
         let admitted =
@@ -219,7 +236,8 @@ impl PortHandler {
             stream = Box::new(PacketWrites::new(stream));
         }
         // A member that cannot read the catalog still answers `ruok`.
-        let located = timeout(LOCATE_WAIT, self.forwarder.locate(&self.keyspace, 0)).await;
+        let wait = if self.server.shutdown.lifecycle().is_starting() { Duration::ZERO } else { LOCATE_WAIT };
+        let located = timeout(wait, self.forwarder.locate(&self.keyspace, 0)).await;
         let Ok(Ok(Some(group))) = located else { return self.server.serve(stream, peer).await };
         let origin = Origin { peer, subject: self.server.subject };
         match self.forwarder.relay(group, PROTOCOL, &origin, &mut stream).await {

@@ -21,8 +21,8 @@ const CREATE_AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// After the cluster has refused a keyspace for this long, as a mirror does, the member is ready without it.
 const AWAITED_MAX: Duration = Duration::from_secs(5);
 
-/// How long clients may wait in the accept queue while the member does not know the port's protocol.
-const UNKNOWN_MODEL_WAIT: Duration = Duration::from_secs(10);
+/// How long clients may wait in the accept queue while the member has never heard of the port's keyspace, and so of its protocol.
+const UNKNOWN_MODEL_WAIT: Duration = Duration::from_secs(1);
 
 /// Closes every connection at once.
 #[derive(Clone)]
@@ -39,6 +39,8 @@ pub async fn serve(context: Context, port: BoundPort) {
     loop {
         let model = tokio::select! {
             catalog = changes.next() => catalog.keyspace(&port.name).map_or(port.default_model(), |keyspace| &keyspace.model).to_owned(),
+            // So that the port can say at once that it is loading. The current catalog may correct it.
+            Some(model) = async { stored_model(&context, &port) }, if !has_tried => model,
             // A leaderless replica runs even while this member has no quorum, and so no current catalog.
             model = context.keyspaces.wait_for_supervised(&port.name), if !has_tried => model.to_owned(),
             () = turn_clients_away(&context, &port), if !has_tried => break,
@@ -65,6 +67,14 @@ pub async fn serve(context: Context, port: BoundPort) {
     if let Some((_, tasks)) = current {
         tasks.stop(DRAIN_TIMEOUT).await;
     }
+}
+
+/// The port's model as this member knew it when it stopped.
+fn stored_model(context: &Context, port: &BoundPort) -> Option<String> {
+    let (_, catalog) = context.keyspaces.stored_catalog().ok()?;
+    let model = catalog.keyspace(&port.name).map_or(port.default_model(), |keyspace| &keyspace.model);
+    // The other models cannot refuse a client in their protocol before their replica runs.
+    matches!(model, "redis" | "zookeeper").then(|| model.to_owned())
 }
 
 /// A member that starts without a quorum has no catalog. Its clients should try another member, and many never time out by themselves.

@@ -102,6 +102,7 @@ impl Member {
         let groups = Runner::start(node.handle(), node_config, settings);
         let (keyspaces, mut setup) = (groups.keyspaces(), Setup::default());
         let lifecycle = setup.tasks.lifecycle();
+        lifecycle.set_starting(true);
         lifecycle.watch_for_pauses();
         node.handle().watch_pauses(move || lifecycle.was_just_paused());
         let host = host(&keyspaces, &config, jwt, outbound, setup.tasks.shutdown());
@@ -140,6 +141,12 @@ impl Member {
             tasks.spawn(keyspace_port::serve(context.clone(), port));
         }
         tasks.spawn(catalog_ports::follow(context.clone()));
+        let starting = context.clone();
+        context.host.spawn(async move {
+            if starting.ready().await {
+                starting.host.shutdown().lifecycle().set_starting(false);
+            }
+        });
         Ok(Member { tasks, groups, node, context, _socket_files: socket_files })
     }
 
@@ -181,12 +188,13 @@ impl Member {
         self.context.health.set_stopping();
     }
 
-    /// Reports "not ready", hands its leaderships over, drains its ports, and stops every replica.
+    /// Reports "not ready", hands its leaderships over, sends its clients elsewhere, drains its ports, and stops every replica.
     pub async fn stop(mut self) -> Stopped {
         self.report_stopping();
         self.node.stop_waiting_for_room();
         self.context.host.depart().await;
         self.groups.hand_over().await;
+        self.tasks.lifecycle().redirect_clients().await;
         self.tasks.stop(DRAIN_TIMEOUT).await;
         self.groups.hand_over().await; // it may have been elected again while it drained
         let (groups, replicas) = (self.context.keyspaces.groups(), self.context.keyspaces.replicas());

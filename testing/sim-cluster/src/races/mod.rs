@@ -5,6 +5,7 @@ mod leases;
 pub mod locks;
 pub mod memcached;
 pub mod outbox;
+mod planned_stop;
 pub mod redis;
 pub mod registry;
 pub mod replicas;
@@ -22,6 +23,7 @@ use rustix::process::Signal;
 use sim_env::DiskFaults;
 
 use crate::mix::Feature;
+use crate::scenario::await_replicas;
 use crate::site::Site;
 
 /// The races pass the real limits with megabytes of data, and are timed for fast links.
@@ -32,6 +34,9 @@ const ARRIVAL: Duration = Duration::from_millis(100);
 
 /// Long enough for a member to notice, and too short for an election.
 const SHORT_PAUSE: Duration = Duration::from_millis(850);
+
+/// By then, a member that hears no other has given up waiting for an election.
+const CUT_OFF_AFTER: Duration = Duration::from_secs(9);
 
 /// Does `work` while each sync of these members takes `slow`.
 fn with_slow_disks<T>(site: &Site, nodes: &[usize], slow: Duration, work: impl FnOnce() -> T) -> T {
@@ -53,6 +58,18 @@ fn pause(site: &Site, node: usize, leave: impl FnOnce() -> anyhow::Result<()>) -
     leave()?;
     sleep(SHORT_PAUSE);
     site.signal(node, Signal::CONT)
+}
+
+/// Does `work` once a member knows that it is cut off from all others.
+fn while_cut_off(site: &Site, node: usize, work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let others = Vec::from_iter(site.cluster.running().into_iter().filter(|other| *other != node));
+    let signal_others = |signal| others.iter().try_for_each(|other| site.signal(*other, signal));
+    signal_others(Signal::STOP)?;
+    sleep(CUT_OFF_AFTER);
+    work()?;
+    sleep(10 * ARRIVAL);
+    signal_others(Signal::CONT)?;
+    await_replicas(&site.admin())
 }
 
 fn lead(site: &Site, node: usize, keyspace: &str) -> anyhow::Result<()> {

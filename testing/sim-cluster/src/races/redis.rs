@@ -11,7 +11,7 @@ use operator::Machines;
 use rustix::process::Signal;
 use workloads::net;
 
-use super::{ARRIVAL, large_value, lead, leases, pause, with_slow_disks};
+use super::{ARRIVAL, large_value, lead, leases, pause, planned_stop, while_cut_off, with_slow_disks};
 use crate::scenario::await_replicas;
 use crate::site::Site;
 
@@ -34,11 +34,13 @@ pub fn check(site: &mut Site) -> anyhow::Result<String> {
         leave_script(site, node)?;
     }
     leave_while_served(site)?;
+    leave_while_popping(site)?;
+    write_unanswered_while_cut_off(site)?;
     leases::read_after_pause(site, KEYSPACE, &|port, key, value| {
         net::redis(port)?.call(&format!("set {key} {value}")).map(drop)
     })?;
     move_master(site)?;
-    stop_master(site)?;
+    planned_stop::stop_master(site, KEYSPACE)?;
     Ok("each member sent a large value whole, and dropped the work of clients that had left".to_owned())
 }
 
@@ -58,6 +60,52 @@ fn leave_while_served(site: &Site) -> anyhow::Result<()> {
     let left = producer.call("llen served")?;
     ensure!(reply.contains("job") == (left == "0"), "a worker got {reply:?}, and {left} jobs are left");
     Ok(())
+}
+
+/// Workers leave while their pops are on their way through the log. One has waited for its job, and the others have found theirs.
+fn leave_while_popping(site: &Site) -> anyhow::Result<()> {
+    let port = site.cluster.addresses(KEYSPACE)[0];
+    let mut producer = net::redis(port)?;
+    let mut workers = [net::connect(port)?, net::connect(port)?, net::connect(port)?];
+    producer.call("rpush found a b c")?;
+    producer.call("zadd ranked 1.5 a")?;
+    workers[0].write_all(b"blpop awaited 0\r\n")?;
+    sleep(5 * ARRIVAL);
+    with_slow_disks(site, &site.cluster.running(), 3 * ARRIVAL, || {
+        producer.send_lines(&["lpush awaited job"])?;
+        workers[1].write_all(b"blmpop 0 1 found right count 2\r\n")?;
+        workers[2].write_all(b"bzpopmin ranked 0\r\n")?;
+        sleep(ARRIVAL);
+        drop(workers);
+        producer.read_text()
+    })?;
+    sleep(Duration::from_secs(3));
+    for (read, expected) in
+        [("lrange awaited 0 -1", "job"), ("lrange found 0 -1", "a b c"), ("zscore ranked a", "1.5")]
+    {
+        let found = producer.call(read)?;
+        ensure!(found == expected, "after its worker had left, {read} is {found:?} instead of {expected:?}");
+    }
+    Ok(())
+}
+
+/// A client that has turned its replies off cannot be refused, so its writes wait for the quorum.
+fn write_unanswered_while_cut_off(site: &Site) -> anyhow::Result<()> {
+    let host = eventually(|| site.cluster.voters(KEYSPACE, 0))?.concat()[0];
+    let port = site.cluster.addresses(KEYSPACE)[host];
+    let mut writer = net::connect(port)?;
+    writer.write_all(b"client reply off\r\n")?;
+    while_cut_off(site, host, || {
+        (0..3).try_for_each(|_| {
+            sleep(5 * ARRIVAL);
+            Ok(writer.write_all(b"incr unanswered\r\n")?)
+        })
+    })?;
+    eventually(|| {
+        let count = net::redis(port)?.call("get unanswered")?;
+        ensure!(count == "3", "{count} of 3 writes without a reply have run after a loss of the quorum");
+        Ok(())
+    })
 }
 
 /// One worker leaves soon after Sentinel has named another master, and reads nothing more. Its job must go to the worker that stays.
@@ -88,38 +136,6 @@ fn move_master(site: &Site) -> anyhow::Result<()> {
     let reply = staying.read_text().context("the old master popped a job for a worker that was leaving")?;
     ensure!(reply == "moved job", "the worker that stayed got {reply:?}");
     Ok(())
-}
-
-/// A client may drop its connection as soon as Sentinel names another master. By then it must have had all its replies.
-fn stop_master(site: &mut Site) -> anyhow::Result<()> {
-    await_replicas(&site.admin())?;
-    let (ports, running) = (site.cluster.addresses(KEYSPACE), site.cluster.running());
-    let named_by =
-        |node: usize| net::redis(ports[node])?.call(&format!("sentinel get-master-addr-by-name {KEYSPACE}"));
-    let (master, other, named) = eventually(|| {
-        let named = named_by(running[0])?;
-        let place = running.iter().position(|node| named.starts_with(&format!("{} ", ports[*node].ip())));
-        let place = place.context("there is no master")?;
-        let other = running[(place + 1) % running.len()];
-        ensure!(named_by(other)? == named, "the Sentinels disagree");
-        Ok((running[place], other, named))
-    })?;
-    let mut worker = net::connect(ports[master])?;
-    worker.write_all(b"blpop nothing 0\r\n")?;
-    sleep(ARRIVAL);
-    with_slow_disks(site, &running, ARRIVAL, || {
-        site.signal(master, Signal::TERM)?;
-        while [named.as_str(), "nil"].contains(&named_by(other)?.as_str()) {
-            sleep(ARRIVAL / 10);
-        }
-        worker.set_read_timeout(Some(ARRIVAL / 4))?;
-        io::copy(&mut worker, &mut io::sink())
-            .context("Sentinel has left a master that still has a blocked worker")
-    })?;
-    drop(worker);
-    site.end(master, Signal::KILL)?;
-    site.revive(master)?;
-    await_replicas(&site.admin())
 }
 
 /// Each write stands behind a command that blocks. At a follower, a read before that command still waits for the leader.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use budget::memory::refuse_buffer;
 use redis_machine::Output;
 use redis_machine::limits::COMMAND_BYTES_MAX;
-use serving::lifecycle::{Delay, Received};
+use serving::lifecycle::{Delay, Peeked, Received};
 use serving::{ConnectionDriver, Shutdown, Stream};
 
 use super::session::Session;
@@ -54,12 +54,17 @@ impl Connection {
                 self.session.has_left = self.driver.has_left();
             }
             if let Some(duration) = self.run_next().await {
-                if self.out.bytes.len() >= FLUSH_BYTES || duration >= FLUSH_AFTER {
+                let has_more = self.start < self.driver.input().len();
+                if has_more && (self.out.bytes.len() >= FLUSH_BYTES || duration >= FLUSH_AFTER) {
                     self.flush().await?;
                 }
                 continue;
             }
             let incomplete_bytes = self.driver.input().len() - self.start;
+            if self.session.is_leaving() && incomplete_bytes == 0 && self.can_close_with_reply() {
+                self.driver.close_with_next_reply();
+                break;
+            }
             self.flush().await?;
             if self.driver.input().len() > incomplete_bytes {
                 continue;
@@ -77,6 +82,10 @@ impl Connection {
             }
         }
         self.flush().await
+    }
+
+    fn can_close_with_reply(&mut self) -> bool {
+        !self.out.bytes.is_empty() && self.session.is_between_requests && self.driver.peek() != Peeked::Input
     }
 
     /// Runs one command, and returns how long that took. `None` if none has arrived whole.

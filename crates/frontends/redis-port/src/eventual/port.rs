@@ -1,17 +1,20 @@
 //! Accepts the connections of a keyspace's port.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
 
 use eventual_store::Stores;
 use keyspaces::Keyspaces;
 use redis_machine::Error;
 use service_kit::Users;
 use serving::health::Report;
+use serving::lifecycle::{REDIRECT_WAIT, Redirect};
 use serving::prometheus::{Collector, Text};
 use serving::routes::Pending;
 use serving::{Acceptor, Handler, Listener, Peer, Shutdown, Stream, Tasks};
 use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout};
 use types::sync::lock;
 
 use super::connection;
@@ -22,6 +25,12 @@ use crate::server::refuse;
 
 /// The most connections to one port: Redis' default for `maxclients`.
 const CLIENTS_MAX: usize = 10_000;
+
+/// A starting member that takes longer to open the keyspace says that it is loading, so that the client asks another.
+const OPEN_WAIT: Duration = Duration::from_millis(100);
+
+/// Between two looks at the clients that a stopping member has left.
+const REDIRECT_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The Redis ports of a member's eventual keyspaces.
 #[derive(Clone)]
@@ -56,6 +65,7 @@ impl Ports {
             stores: self.stores.clone(),
             users: self.users.clone(),
             user_table: self.keyspaces.default_store().reader(),
+            is_leaving: AtomicBool::new(false),
         };
         let server = Server {
             context: Arc::new(context),
@@ -71,6 +81,30 @@ impl Ports {
         for listener in listeners {
             tasks.spawn(acceptor.clone().run(listener, server.clone()));
         }
+        let redirect = tasks.lifecycle().redirect();
+        tasks.spawn(async move {
+            tokio::select! {
+                () = server.redirect_clients(redirect) => {}
+                () = server.shutdown.requested() => {}
+            }
+        });
+    }
+}
+
+impl Server {
+    /// Closes the connections of a stopping member as [`crate::redirect`] does. A load balancer then sends their clients elsewhere.
+    async fn redirect_clients(&self, mut redirect: Redirect) {
+        redirect.due().await;
+        self.context.is_leaving.store(true, Ordering::Relaxed);
+        let deadline = Instant::now() + REDIRECT_WAIT;
+        while self.places.available_permits() < CLIENTS_MAX && Instant::now() < deadline {
+            sleep(REDIRECT_INTERVAL).await;
+        }
+    }
+
+    async fn is_loading(&self) -> bool {
+        let Context { stores, keyspace, .. } = &*self.context;
+        self.shutdown.lifecycle().is_starting() && timeout(OPEN_WAIT, stores.open(keyspace)).await.is_err()
     }
 }
 
@@ -94,6 +128,9 @@ impl Handler for Server {
         Box::pin(async move {
             if is_kept_out(self.context.users.accounts(), &peer) {
                 return refuse(stream, &PROTECTED_MODE).await;
+            }
+            if self.is_loading().await {
+                return refuse(stream, &Error::fixed("LOADING this member is starting")).await;
             }
             let Ok(_place) = self.places.try_acquire() else {
                 return refuse(stream, &Error::new("max number of clients reached")).await;

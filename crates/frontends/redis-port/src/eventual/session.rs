@@ -2,6 +2,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use eventual_store::{Store, Stores};
@@ -29,6 +30,8 @@ pub(super) struct Context {
     pub(super) stores: Stores,
     pub(super) users: Users,
     pub(super) user_table: etcd_machine::Reader,
+    /// The member is about to stop, so each connection closes together with a reply.
+    pub(super) is_leaving: AtomicBool,
 }
 
 /// An eventual keyspace has none of the commands of later versions.
@@ -46,6 +49,8 @@ pub(super) struct Session {
     pub(super) is_closing: bool,
     /// The client has left during a pause of this member. Every write asks for a reply here, so none is run.
     pub(super) has_left: bool,
+    /// After its last command, the client could as well go on with a new connection.
+    pub(super) is_between_requests: bool,
 }
 
 impl Session {
@@ -60,6 +65,7 @@ impl Session {
             is_in_transaction: false,
             is_closing: false,
             has_left: false,
+            is_between_requests: false,
         }
     }
 
@@ -81,6 +87,7 @@ impl Session {
         }
         let mut span = Span::server(redis_store::MODEL, operation_name(spec));
         let result = span.scope(pin!(self.admit_and_run(args, out))).await;
+        self.is_between_requests = !self.is_in_transaction && spec.is_some_and(crate::redirect::may_be_last);
         let ending = match &result {
             Ok(()) => Ending::Succeeded,
             Err(error) => {
@@ -94,6 +101,10 @@ impl Session {
         let trace = self.context.commands.end_span(&mut span, self.sender(), &call, 1, || None);
         self.context.commands.record(self.sender(), &call, trace);
         duration
+    }
+
+    pub(super) fn is_leaving(&self) -> bool {
+        self.context.is_leaving.load(Ordering::Relaxed)
     }
 
     pub(super) fn is_congested(&self) -> bool {

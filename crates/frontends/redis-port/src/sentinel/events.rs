@@ -58,6 +58,26 @@ pub(crate) async fn watch(hub: Arc<Hub>) {
     }
 }
 
+/// Keeps a replica that has restarted down until its port answers. Its log is in sync long before its keys are loaded.
+pub(crate) async fn watch_ports(hub: Arc<Hub>) {
+    loop {
+        sleep(hub.keyspaces.scaled(INTERVAL)).await;
+        for member in hub.hosting_members(0) {
+            if !hub.is_up(member) {
+                lock(&hub.closed_ports).insert(member);
+                continue;
+            }
+            let was_closed = lock(&hub.closed_ports).contains(&member);
+            if was_closed
+                && hub.endpoints().iter().any(|endpoint| endpoint.member == member)
+                && handover::has_open_port(&hub, member).await
+            {
+                lock(&hub.closed_ports).remove(&member);
+            }
+        }
+    }
+}
+
 /// Mails what has changed to the subscribers of this member.
 pub(crate) fn announce(hub: &Hub) {
     let mut announced = lock(&hub.sentinel_view);

@@ -1,13 +1,12 @@
 //! Keeps Sentinel from naming a new master while the old one still owes replies.
 //!
 //! node-redis destroys its connection as soon as it hears of another master, and would lose a job that has just been popped.
-//! A master that stops is named until it has drained its connections. One that goes on running pauses its writes while clients move.
+//! So the old master pauses its writes while clients move. If it is stopping, it keeps its port open until its successor is named.
 //! One that is silent may only be paused, so it stays named for a while too.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use futures_util::future::join_all;
 use rpc::{CallError, Cause, Codec, Method};
 use sim_hooks::{planted, reached};
@@ -35,6 +34,9 @@ pub(crate) const NAMED_LEADER: Method<String, Option<NodeId>> =
 const AGREEMENT_MAX: Duration = Duration::from_millis(500);
 const AGREEMENT_INTERVAL: Duration = Duration::from_millis(20);
 
+/// How long a stopping member waits for all Sentinels to name another master. Each may first pause the writes here.
+const SUCCESSION_MAX: Duration = Duration::from_secs(2);
+
 /// How long the old master gets for each answer.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -57,14 +59,16 @@ pub(crate) struct NamedLeader {
     deposed_at: Option<Instant>,
 }
 
-/// Whether this member is stopping, and has clients or still accepts them; or is answering the requests that have waited through a freeze.
+/// Whether this member is answering the requests that have waited through a freeze. They must not wait through [`WRITE_PAUSE`] too:
+/// the sum would exceed their clients' timeouts.
 pub(crate) fn is_draining(hub: &Hub) -> bool {
-    // Those requests must not wait through `WRITE_PAUSE` too: the sum would exceed their clients' timeouts.
-    if hub.host.shutdown().lifecycle().was_just_paused() {
-        return true;
-    }
-    let is_stopping = hub.host.departure().announced().now_or_never().is_some();
-    is_stopping && !(hub.is_closed() && hub.clients().is_empty())
+    hub.host.shutdown().lifecycle().was_just_paused()
+}
+
+/// When the current pause ends, if it is no longer than that of a handover.
+pub(crate) fn pause_end(hub: &Hub) -> Option<Instant> {
+    let pause = *hub.pause.borrow();
+    pause.map(|pause| pause.until).filter(|until| *until <= Instant::now() + WRITE_PAUSE)
 }
 
 /// Holds back new writes and blocked pops. Returns when the writes in progress are answered, or after [`FINISH_MAX`].
@@ -115,24 +119,51 @@ pub(crate) fn named_leader(hub: &Hub) -> Option<NodeId> {
 /// A client that hears of the switch asks any Sentinel for the master, and only then subscribes again. If it was sent to the old master,
 /// it could miss that Sentinel's event and stay there. Nothing would later tell it that this member has failed.
 pub(super) async fn await_agreement(hub: &Hub, leader: NodeId) {
-    if !has_listeners(hub) {
+    if has_listeners(hub) {
+        timeout(AGREEMENT_MAX, await_others(hub, &|named| named == Some(leader))).await.ok();
+    }
+}
+
+/// Waits until no Sentinel names this member, which has handed its leaderships over.
+pub(crate) async fn await_successor(hub: &Hub) {
+    let me = Some(hub.member());
+    // If it still leads, nobody could take over.
+    if hub.shards().count() > 1 || hub.shards().link(0).leader() == me {
         return;
     }
+    let named = async {
+        while named_leader(hub) == me {
+            reached!("a stopping master waits for Sentinel to name its successor");
+            sleep(AGREEMENT_INTERVAL).await;
+        }
+        await_others(hub, &|named| named != me).await;
+        // Its own subscribers may be disconnected before the next look at the leader.
+        super::events::announce(hub);
+    };
+    timeout(SUCCESSION_MAX, named).await.ok();
+}
+
+/// Waits until each other member's Sentinel names a leader that `is_right`, or does not answer.
+async fn await_others(hub: &Hub, is_right: &(dyn Fn(Option<NodeId>) -> bool + Sync)) {
     let agrees = |member: NodeId| async move {
         while let Ok(named) = hub.host.rpc().call(member, &NAMED_LEADER, &hub.name, AGREEMENT_MAX).await
-            && named != Some(leader)
+            && !is_right(named)
         {
             sleep(AGREEMENT_INTERVAL).await;
         }
     };
-    let members = hub.hosts(0).into_iter().map(|host| host.member);
-    let others = members.filter(|member| *member != hub.member() && hub.is_up(*member));
-    timeout(AGREEMENT_MAX, join_all(others.map(agrees))).await.ok();
+    let members = hub.endpoints().into_iter().map(|endpoint| endpoint.member);
+    let others = Vec::from_iter(members.filter(|member| *member != hub.member() && hub.is_up(*member)));
+    join_all(others.into_iter().map(agrees)).await;
+}
+
+/// Whether `member` serves the keyspace's port. It declines this question until then.
+pub(super) async fn has_open_port(hub: &Hub, member: NodeId) -> bool {
+    hub.host.rpc().call(member, &NAMED_LEADER, &hub.name, ASK_TIMEOUT).await.is_ok()
 }
 
 /// The port of the named leader, unless that is gone.
 pub(super) fn named_master(hub: &Hub) -> Option<Endpoint> {
-    planted!(SentinelLeavesDrainingMaster => return None);
     let named = named_leader(hub)?;
     hub.hosts(0).into_iter().find(|host| host.member == named && hub.is_up(named))
 }
@@ -141,20 +172,18 @@ pub(super) fn named_master(hub: &Hub) -> Option<Endpoint> {
 async fn release(hub: &Hub, old: NodeId, successor: Option<NodeId>) -> bool {
     match ask_if_draining(hub, old).await {
         Ok(false) => {}
-        Ok(true) => {
-            reached!("Sentinel names a stopping master until it has drained");
-            return false;
-        }
+        Ok(true) => return false,
         // It may wake with replies in hand. A client that had left would lose a popped job, or repeat a write that has run.
         Err(CallError::NotSent(Cause::TimedOut) | CallError::Unknown(Cause::TimedOut)) => return false,
         // It has ended.
         Err(_) => return true,
     }
+    // Each Sentinel would name its own member meanwhile, and a pause could end before the election does.
+    if successor.is_none() {
+        return false;
+    }
     if !has_listeners(hub) {
         return true;
-    }
-    if successor.is_none() {
-        return false; // the pause could end before the election does
     }
     if old == hub.member() {
         pause_writes(hub).await;

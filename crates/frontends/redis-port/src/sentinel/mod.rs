@@ -10,6 +10,7 @@ pub(crate) mod port;
 mod subscriptions;
 
 use types::NodeId;
+use types::sync::lock;
 
 pub(crate) use self::subscriptions::{Subscriptions, may_name_event};
 use crate::endpoints::Endpoint;
@@ -55,7 +56,8 @@ fn replicas(hub: &Hub, shards: &Shards, master: Option<&Instance>) -> Vec<Instan
     let follows =
         |host: &Endpoint| master.is_none_or(|it| it.member.is_some_and(|member| member != host.member));
     let to_instance = |host: Endpoint| {
-        let is_down = !hub.is_in_sync(shards, 0, host.member);
+        let is_down =
+            !hub.is_in_sync(shards, 0, host.member) || lock(&hub.closed_ports).contains(&host.member);
         Instance::of(host, is_down)
     };
     hub.hosts(0).into_iter().filter(follows).map(to_instance).collect()

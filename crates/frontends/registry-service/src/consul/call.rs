@@ -249,7 +249,7 @@ impl<'r> Call<'r> {
             }
             // A lock's holder asks so as soon as its member is back, and gives the lock up if it gets 503.
             (false, true) => {
-                self.registry.wait_for_start().await;
+                self.registry.wait_for_system().await?;
                 self.registry.latest().await
             }
             _ if is_too_stale => self.registry.latest().await,

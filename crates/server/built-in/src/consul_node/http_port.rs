@@ -17,8 +17,8 @@ use tokio::sync::watch;
 
 use super::{Obstacle, Stage};
 
-/// How long a request waits for a member that has just started. A lock's holder gives up if it gets 503.
-const START_WAIT: Duration = Duration::from_secs(5);
+/// How long a request to a member that is ready waits for its node, which needs the registry to be created and loaded.
+const NODE_WAIT: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
 pub(super) struct HttpPort(Arc<Socket>);
@@ -95,15 +95,19 @@ impl Socket {
 
     async fn node(&self) -> Result<Arc<Registry>, Rejection> {
         let mut stages = self.stages.clone();
-        tokio::time::timeout(START_WAIT, stages.wait_for(|stage| !matches!(stage, Stage::Starting)))
-            .await
-            .ok();
-        let why = match &*self.stages.borrow() {
+        let wait = if self.host.shutdown().lifecycle().is_starting() { Duration::ZERO } else { NODE_WAIT };
+        tokio::time::timeout(wait, stages.wait_for(|stage| !matches!(stage, Stage::Starting))).await.ok();
+        let (status, why) = match &*self.stages.borrow() {
             Stage::Running(node) => return Ok(node.clone()),
-            Stage::Starting => "the member has not loaded the registry".to_owned(),
-            Stage::Blocked(Obstacle { cause, advice }) => format!("{cause}; {advice}"),
+            // As Consul does without a leader. A lock's holder tries again after 500, and gives up after 503.
+            Stage::Starting => {
+                (StatusCode::INTERNAL_SERVER_ERROR, "the member is loading the registry".to_owned())
+            }
+            Stage::Blocked(Obstacle { cause, advice }) => {
+                (StatusCode::SERVICE_UNAVAILABLE, format!("{cause}; {advice}"))
+            }
         };
         let text = format!("this member's node has not started: {why}\n");
-        Err(Rejection { status: StatusCode::SERVICE_UNAVAILABLE, text })
+        Err(Rejection { status, text })
     }
 }

@@ -1,0 +1,163 @@
+//! Puts back what a blocking pop has taken for a client that left before the reply could be sent.
+//!
+//! In Redis a pop and its reply are one step. Here a commit lies between them, and a worker may close its connection meanwhile.
+//! The element goes back by an ordinary write, so the log needs nothing new.
+//!
+//! Invariant:
+//!   SentOrPutBack    an element goes back only if no byte of its reply has been sent, so it is never delivered twice
+//!
+//! Not here: `BLMOVE` and `XREADGROUP`, which leave the element in the keyspace.
+
+use std::time::Duration;
+
+use redis_machine::args::is;
+use redis_machine::{Batch, Commands, Request, Spec, slot_of};
+use redis_store::{Mode, RunError};
+use sim_hooks::{planted, reached};
+use tokio::time::{Instant, sleep};
+
+use crate::session::Session;
+
+/// A client that closes its sending side behind a pop that need not wait, as `nc -N` does, is answered if the pop took less than this.
+pub(crate) const PROMPT_MAX: Duration = Duration::from_millis(50);
+
+/// An element waits this long for a leader or for its moving slot, and is offered at this interval.
+const PUT_BACK_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A pop whose reply is in the session's output, and has not been offered to the socket.
+#[derive(Debug)]
+pub(crate) struct UnsentPop {
+    pub(crate) command: Commands,
+    /// Where its reply lies in the output.
+    pub(crate) reply: std::ops::Range<usize>,
+}
+
+/// Whether only the reply of this command has what it takes.
+pub(crate) fn is_pop(spec: &Spec) -> bool {
+    matches!(spec.name, "blpop" | "brpop" | "blmpop" | "bzpopmin" | "bzpopmax" | "bzmpop")
+}
+
+/// Call it once the client has closed the connection. It takes the reply of the session's unsent pop out of the output, and undoes the pop.
+pub(crate) async fn put_back(session: &mut Session) {
+    let Some(UnsentPop { command, reply }) = session.unsent_pop.take() else { return };
+    planted!(UnsentPopIsLost => return);
+    // Without this reply, the client would take a later one for it.
+    if reply.end != session.out.bytes.len() {
+        return;
+    }
+    let mut args = Vec::new();
+    command.cursor().read(&mut args);
+    let Some((slot, undo)) = undoing(&args, &session.out.bytes[reply.clone()]) else { return };
+    reached!("an element goes back because its client has left");
+    session.out.bytes.truncate(reply.start);
+    session.is_closing = true;
+    if let Err(cause) = run(session, slot, undo).await {
+        let (keyspace, address) = (&session.hub.name, session.client.address);
+        tracing::warn!(keyspace, %address, "cannot put back what was popped for a client that has left: {cause}");
+    }
+}
+
+async fn run(session: &Session, slot: usize, undo: Commands) -> Result<(), String> {
+    let deadline = Instant::now() + PUT_BACK_TIMEOUT;
+    loop {
+        let shards = session.hub.shards();
+        let shard = if shards.is_cluster() { shards.of_slot(slot) } else { 0 };
+        // A worker may have the right to pop, and not to push.
+        let mut request = Request::Batch(Batch {
+            client: session.id(),
+            db: session.db,
+            shard: shards.layout.position(shard),
+            commands: undo.clone(),
+            ..Batch::default()
+        });
+        let cause = match shards.link(shard).run(&mut request, Mode::Log).await {
+            Ok(outcome) if outcome.refusal.is_some() => "its slot is moving".to_owned(),
+            Ok(outcome) => {
+                let error = outcome.replies.strip_prefix(b"-");
+                return error
+                    .map_or(Ok(()), |error| Err(String::from_utf8_lossy(error).trim_end().to_owned()));
+            }
+            Err(RunError::Unavailable(cause)) => cause,
+            // A second attempt could double the element.
+            Err(error @ RunError::Unknown) => return Err(error.to_string()),
+        };
+        if Instant::now() >= deadline {
+            return Err(cause);
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// The slot of the key that the pop `args` has taken from, and the write that restores it. `None` if its `reply` has no element.
+fn undoing(args: &[&[u8]], reply: &[u8]) -> Option<(usize, Commands)> {
+    let values = values_of(reply)?;
+    let (key, taken) = values.split_first()?;
+    let mut undo: Vec<&[u8]> = Vec::new();
+    if is(args[0].get(..2)?, "bz") {
+        // A score that has been set since is newer.
+        undo.extend([&b"zadd"[..], key, b"nx"]);
+        undo.extend(taken.as_chunks::<2>().0.iter().flat_map(|[member, score]| [*score, *member]));
+    } else {
+        let is_left = if is(args[0], "blmpop") {
+            let key_count: usize = str::from_utf8(args.get(2)?).ok()?.parse().ok()?;
+            is(args.get(3 + key_count)?, "left")
+        } else {
+            is(args[0], "blpop")
+        };
+        undo.extend([if is_left { &b"lpush"[..] } else { b"rpush" }, key]);
+        undo.extend(taken.iter().rev());
+    }
+    let mut commands = Commands::default();
+    commands.push(&undo);
+    Some((slot_of(key), commands))
+}
+
+/// The strings and numbers in a reply of nested arrays, in order. `None` for any other reply.
+fn values_of(mut reply: &[u8]) -> Option<Vec<&[u8]>> {
+    let mut values = Vec::new();
+    while let Some((kind, rest)) = reply.split_first() {
+        let line_len = rest.iter().position(|byte| *byte == b'\r')?;
+        let line = &rest[..line_len];
+        reply = rest.get(line_len + 2..)?;
+        match kind {
+            b'*' => {}
+            b',' => values.push(line),
+            b'$' => {
+                let len: usize = str::from_utf8(line).ok()?.parse().ok()?;
+                values.push(reply.get(..len)?);
+                reply = reply.get(len + 2..)?;
+            }
+            _ => return None,
+        }
+    }
+    Some(values)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn elements_return_to_where_they_were() {
+        for (pop, reply, expected) in [
+            ("BRPOP a b 0", "*2|$1|b|$3|x\r\n|", Some("rpush b x\r\n")),
+            ("blpop a 0", "*2|$1|a|$1|x|", Some("lpush a x")),
+            ("blmpop 0 2 right a LEFT count 2", "*2|$1|a|*2|$1|x|$1|y|", Some("lpush a y x")),
+            ("blmpop 0 1 left right", "*2|$4|left|*1|$1|x|", Some("rpush left x")),
+            ("BZPOPMIN z 0", "*3|$1|z|$1|m|$3|1.5|", Some("zadd z nx 1.5 m")),
+            ("bzmpop 0 1 z max count 2", "*2|$1|z|*2|*2|$1|m|,inf|*2|$1|n|,2|", Some("zadd z nx inf m 2 n")),
+            ("brpop a 1", "*-1|", None),
+            ("brpop a 1", "_|", None),
+            ("brpop a 1", "-WRONGTYPE no list|", None),
+        ] {
+            let words = |line: &'static str| Vec::from_iter(line.split(' ').map(str::as_bytes));
+            let expected = expected.map(|line| {
+                let mut commands = Commands::default();
+                commands.push(&words(line));
+                (slot_of(words(line)[1]), commands)
+            });
+            assert_eq!(undoing(&words(pop), reply.replace('|', "\r\n").as_bytes()), expected, "{pop}");
+        }
+    }
+}
