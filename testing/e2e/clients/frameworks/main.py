@@ -115,6 +115,8 @@ def restart(member: Member, balancers: dict[str, Relay]) -> None:
 
 def judge_queue(queue: Program) -> None:
     queue.stop(1)
+    # Whether an error loses one of its scheduled jobs is chance, so the error itself fails.
+    assert queue.name != "Sidekiq" or not queue.disturbances(), f"Sidekiq had {queue.exits} exits, and saw {set(queue.said('error'))}"
     # A backlog may take long, so only the wait for the next job is limited.
     while waiting := queue.numbers("sent").keys() - queue.numbers("done").keys():
         await_all([queue], lambda it: not waiting.isdisjoint(it.numbers("done")), f"{queue.name} has run job {min(waiting)}")
