@@ -48,6 +48,8 @@ async fn only_idempotent_requests_are_sent_twice() {
     for _ in 0..4 {
         assert_eq!(fixture.send("PUT", "/", &[], "again").await.status(), 200);
         assert_eq!(healthy.last().body(), "again");
+        // A retry has the forwarding headers too, and only once.
+        assert_eq!(healthy.last().headers().get_all("x-forwarded-for").iter().count(), 1);
     }
 }
 

@@ -30,6 +30,21 @@ async fn only_a_route_with_the_defaults_of_nginx_keeps_the_case_of_names() {
 }
 
 #[sim_test::test]
+async fn pipelined_requests_each_get_the_case_of_their_route_and_their_bodies_stay_as_they_are() {
+    let fixture = start("HTTP/1.1 200 OK\r\nX-SessionID: 1").await;
+    let kept_open = |path| request(path).replace("Connection: close\r\n", "");
+    let requests = [kept_open("nginx"), kept_open("althing"), kept_open("nginx"), request("althing")];
+    let answer = fixture.raw(&requests.concat()).await;
+    let responses = Vec::from_iter(answer.split("HTTP/1.1 200 OK").skip(1));
+    assert_eq!(responses.len(), requests.len(), "{answer}");
+    // A body is the head that the backend has received.
+    let expected = [["\nX-SessionID: 1", "\nHost: web"], ["\nx-sessionid: 1", "\nhost: web"]];
+    for (response, lines) in responses.iter().zip(expected.iter().cycle()) {
+        assert!(lines.iter().all(|line| response.contains(line)), "{lines:?} are not in {response}");
+    }
+}
+
+#[sim_test::test]
 async fn only_a_route_with_the_defaults_of_nginx_takes_a_sloppy_response() {
     let fixture = start("HTTP/1.1  200 OK\r\nBare\r\nA[0]: 1\r\nSet-Cookie: a=\x01b").await;
     for (defaults, expected) in
