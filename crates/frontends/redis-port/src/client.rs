@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
@@ -13,6 +13,7 @@ use service_kit::PendingRecheck;
 use serving::lifecycle::RoundTime;
 use types::sync::lock;
 
+use crate::client_counts::{ClientCounts, ProfileGuard};
 use crate::client_limits::ClientLimits;
 use crate::sentinel::events::Event;
 
@@ -105,6 +106,9 @@ pub(crate) struct Profile {
     /// The commands queued in a transaction.
     pub(crate) queued: Option<usize>,
     pub(crate) is_blocked: bool,
+    /// Its wait, if it is blocked, ends by itself.
+    pub(crate) has_timeout: bool,
+    pub(crate) is_watching: bool,
     pub(crate) is_paused: bool,
     pub(crate) is_monitor: bool,
     pub(crate) is_follower: bool,
@@ -146,6 +150,7 @@ pub(crate) struct Client {
     pub(crate) address: SocketAddr,
     pub(crate) connected: Instant,
     pub(crate) limits: Arc<ClientLimits>,
+    counts: Arc<ClientCounts>,
     profile: Mutex<Profile>,
     activity: Activity,
     mailbox: Mutex<Mailbox>,
@@ -154,7 +159,13 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub(crate) fn new(id: u64, address: SocketAddr, limits: Arc<ClientLimits>) -> Client {
+    pub(crate) fn new(
+        id: u64,
+        address: SocketAddr,
+        limits: Arc<ClientLimits>,
+        counts: Arc<ClientCounts>,
+    ) -> Client {
+        counts.note_opened();
         let profile = Profile {
             name: String::new(),
             library: Default::default(),
@@ -164,6 +175,8 @@ impl Client {
             subscriptions: [0; 3],
             queued: None,
             is_blocked: false,
+            has_timeout: false,
+            is_watching: false,
             is_paused: false,
             is_monitor: false,
             is_follower: false,
@@ -177,6 +190,7 @@ impl Client {
             address,
             connected: Instant::now(),
             limits,
+            counts,
             profile: Mutex::new(profile),
             activity: Activity {
                 at_micros: micros(RoundTime::now().since_boot()).into(),
@@ -207,8 +221,8 @@ impl Client {
         }
     }
 
-    pub(crate) fn profile(&self) -> MutexGuard<'_, Profile> {
-        lock(&self.profile)
+    pub(crate) fn profile(&self) -> ProfileGuard<'_> {
+        self.counts.guard(lock(&self.profile))
     }
 
     pub(crate) fn send(&self, mail: Mail) {
@@ -285,10 +299,24 @@ impl Client {
     fn update(&self, change: impl FnOnce(&mut Mailbox)) {
         let mut mailbox = lock(&self.mailbox);
         self.is_quiet.store(false, Ordering::SeqCst);
+        let was_closed = mailbox.is_closed;
         change(&mut mailbox);
+        if mailbox.is_closed && !was_closed {
+            self.counts.note_closed();
+            self.counts.too_slow.add(mailbox.is_too_slow.into());
+        }
         let waker = mailbox.waker.take();
         drop(mailbox);
         waker.into_iter().for_each(Waker::wake);
+    }
+}
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        self.counts.forget(&lock(&self.profile));
+        if !lock(&self.mailbox).is_closed {
+            self.counts.note_closed();
+        }
     }
 }
 
@@ -315,7 +343,7 @@ mod tests {
 
     #[test]
     fn each_mail_wakes_the_task_that_has_polled_last() {
-        let client = Client::new(1, ([127, 0, 0, 1], 1).into(), Arc::default());
+        let client = Client::new(1, ([127, 0, 0, 1], 1).into(), Arc::default(), Arc::default());
         let mut registered = None;
         let tasks: [Arc<Task>; 2] = Default::default();
         let mut poll = |task: usize| {
@@ -335,7 +363,7 @@ mod tests {
 
     #[test]
     fn a_connection_that_is_being_closed_still_gets_the_reply_to_its_wait() {
-        let client = Client::new(1, ([127, 0, 0, 1], 1).into(), Arc::default());
+        let client = Client::new(1, ([127, 0, 0, 1], 1).into(), Arc::default(), Arc::default());
         client.close();
         client.send(Mail::Monitor("line".to_owned()));
         client.send(Mail::Served(b"job".to_vec()));

@@ -112,8 +112,8 @@ mod tests {
     fn a_soft_limit_closes_only_a_subscriber_that_stays_above_it() {
         let mut settings = Settings::default();
         settings.set("client-output-buffer-limit", "pubsub 0 1kb 10").unwrap();
-        let clients =
-            [1, 2, 3].map(|id| Arc::new(Client::new(id, ([127, 0, 0, 1], 1).into(), Arc::default())));
+        let clients = [1, 2, 3]
+            .map(|id| Arc::new(Client::new(id, ([127, 0, 0, 1], 1).into(), Arc::default(), Arc::default())));
         let [stuck, recovering, _reader] = &clients;
         clients.iter().for_each(|client| client.profile().unsent_bytes = 2_000);
         [stuck, recovering].iter().for_each(|client| client.profile().subscriptions = [1, 0, 0]);

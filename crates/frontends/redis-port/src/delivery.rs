@@ -243,6 +243,7 @@ fn deliver(session: &mut Session, shard: usize, outcome: Outcome, trace: Option<
     if session.tracking.is_on {
         invalidations::place_among_replies(session, &outcome.script_reads);
     }
+    session.hub.feed_script_calls(&outcome.script_calls);
     let pipeline = &session.pipeline;
     let is_moved = outcome.replies.len() > COPIED_BYTES_MAX.get()
         && outcome.large_values.is_none()
@@ -284,7 +285,7 @@ pub(crate) fn deliver_invalidations(session: &mut Session) {
 /// Logs the denials among the replies, and copies the replies to the output unless their buffer `is_moved` there.
 #[inline]
 fn write_replies(session: &mut Session, replies: Replies<'_>, is_moved: bool) {
-    let Session { hub, pipeline, out, login, .. } = session;
+    let Session { hub, shards, pipeline, out, login, .. } = session;
     let (mut start, mut interjections) = (replies.start, pipeline.interjections.iter().peekable());
     for (count, (step, end)) in (1..).zip(pipeline.steps.iter().zip(replies.ends)) {
         let reply = &replies.bytes[start..*end];
@@ -293,7 +294,10 @@ fn write_replies(session: &mut Session, replies: Replies<'_>, is_moved: bool) {
             hub.host.users().access_log().denied(login.as_logged(), "redis", step.spec.name);
         }
         if !step.is_muted && !is_moved {
-            out.bytes.extend_from_slice(reply);
+            let replica = || shards.links.get(pipeline.shard.unwrap_or(0))?.link.local();
+            let corrected =
+                if reply.starts_with(b"-") { redis_store::name_true_limit(reply, replica) } else { None };
+            out.bytes.extend_from_slice(corrected.as_ref().map_or(reply, String::as_bytes));
         }
         while let Some((_, reply)) = interjections.next_if(|(steps, _)| *steps == count) {
             out.bytes.extend_from_slice(reply);

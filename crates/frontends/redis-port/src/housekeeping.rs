@@ -176,6 +176,7 @@ async fn follow_settings(hub: Arc<Hub>) {
         sleep(if is_local { INTERVAL } else { REMOTE_SETTINGS_INTERVAL }).await;
         hub.refresh_replacement().await;
         hub.refresh_settings().await;
+        hub.update_script_monitoring().await;
     }
 }
 
@@ -218,11 +219,22 @@ async fn measure(hub: Arc<Hub>) {
 }
 
 async fn every_second(hub: Arc<Hub>) {
-    let mut calls = hub.statistics.commands.since_start().calls();
+    let Hub { statistics, traffic, .. } = &*hub;
+    let totals = || {
+        [statistics.commands.since_start().calls(), traffic.received_bytes.get(), traffic.sent_bytes.get()]
+    };
+    let rates = [
+        &statistics.commands_per_second,
+        &statistics.received_bytes_per_second,
+        &statistics.sent_bytes_per_second,
+    ];
+    let mut latest = totals();
     loop {
         sleep(Duration::from_secs(1)).await;
-        let before = std::mem::replace(&mut calls, hub.statistics.commands.since_start().calls());
-        hub.statistics.commands_per_second.set(calls - before);
+        let before = std::mem::replace(&mut latest, totals());
+        for ((rate, latest), before) in rates.iter().zip(latest).zip(before) {
+            rate.set(latest.saturating_sub(before));
+        }
         let limits = *hub.settings().output_limits();
         if limits != OutputLimits::default() {
             close_slow_readers(&hub.clients(), &limits, std::time::Instant::now());

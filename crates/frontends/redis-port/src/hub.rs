@@ -2,6 +2,7 @@
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -9,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use keyspaces::{Keyspace, Keyspaces};
 use redis_machine::reshard::Layout;
-use redis_machine::{ClientId, Event, EventKind, Origin, Settings};
+use redis_machine::{ClientId, Event, EventKind, Origin, ScriptCalls, Settings};
 use redis_store::{Link, Listener, Observer, RedisModel, unix_ms};
 use service_kit::Host;
 use serving::{FairShare, Traffic};
@@ -18,6 +19,7 @@ use types::NodeId;
 use types::sync::lock;
 
 use crate::client::{Client, Mail, micros};
+use crate::client_counts::ClientCounts;
 use crate::client_limits::ClientLimits;
 use crate::followers::{Followers, Orphans};
 use crate::listings::GivenSlots;
@@ -47,6 +49,7 @@ pub(crate) struct Hub {
     pub(crate) started: Instant,
     pub(crate) traffic: Arc<Traffic>,
     pub(crate) statistics: Statistics,
+    pub(crate) client_counts: Arc<ClientCounts>,
     pub(crate) share: FairShare,
     pub(crate) followers: Followers,
     pub(crate) past_leaders: PastLeaders,
@@ -72,6 +75,8 @@ pub(crate) struct Hub {
     is_closed: AtomicBool,
     monitors: Mutex<Vec<Arc<Client>>>,
     pub(crate) has_monitors: AtomicBool,
+    /// Whether the replicas were last asked to report the commands of scripts.
+    monitors_scripts: AtomicBool,
     /// A recent copy of the replicated settings.
     settings: Mutex<Arc<Settings>>,
     client_limits: Arc<ClientLimits>,
@@ -97,6 +102,7 @@ impl Hub {
             started: Instant::now(),
             traffic,
             statistics: Statistics::new(&keyspace.name),
+            client_counts: Arc::default(),
             share: FairShare::default(),
             followers: Followers::new(orphans),
             past_leaders: PastLeaders::default(),
@@ -117,6 +123,7 @@ impl Hub {
             is_closed: AtomicBool::new(false),
             monitors: Mutex::default(),
             has_monitors: AtomicBool::new(false),
+            monitors_scripts: AtomicBool::new(false),
             settings: Mutex::default(),
             client_limits: Arc::default(),
             slow_microseconds: AtomicI64::new(-1),
@@ -217,7 +224,8 @@ impl Hub {
             return None;
         }
         let id = self.last_client_id.fetch_add(1, Ordering::Relaxed) + 1;
-        let client = Arc::new(Client::new(id, address, self.client_limits.clone()));
+        let client =
+            Arc::new(Client::new(id, address, self.client_limits.clone(), self.client_counts.clone()));
         if self.is_closed() {
             client.close();
         }
@@ -335,14 +343,30 @@ impl Hub {
     #[inline]
     pub(crate) fn feed_monitors(&self, client: &Client, db: u8, args: &[&[u8]]) {
         if self.has_monitors.load(Ordering::Relaxed) {
-            self.send_to_monitors(client, db, args);
+            self.send_to_monitors(&client.address, db, args);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn feed_script_calls(&self, calls: &ScriptCalls) {
+        calls.for_each(|db, args| self.send_to_monitors(&"lua", db, args));
+    }
+
+    /// Has this member's replicas report the commands of scripts while a client monitors. A replica that is new, or has loaded a
+    /// checkpoint, does not know that yet, so housekeeping repeats this.
+    pub(crate) async fn update_script_monitoring(&self) {
+        let is_wanted = self.has_monitors.load(Ordering::Relaxed);
+        if self.monitors_scripts.swap(is_wanted, Ordering::Relaxed) || is_wanted {
+            for replica in self.shards().links.iter().filter_map(|shard| shard.link.local()) {
+                replica.inspect(|state| state.report_script_calls(is_wanted)).await;
+            }
         }
     }
 
     #[cold]
-    fn send_to_monitors(&self, client: &Client, db: u8, args: &[&[u8]]) {
+    fn send_to_monitors(&self, sender: &dyn Display, db: u8, args: &[&[u8]]) {
         let now_ms = unix_ms();
-        let mut line = format!("{}.{:03}000 [{db} {}]", now_ms / 1000, now_ms % 1000, client.address);
+        let mut line = format!("{}.{:03}000 [{db} {sender}]", now_ms / 1000, now_ms % 1000);
         redacted(args).iter().for_each(|arg| line += &format!(" \"{}\"", arg.escape_ascii()));
         lock(&self.monitors).iter().for_each(|monitor| monitor.send(Mail::Monitor(line.clone())));
     }

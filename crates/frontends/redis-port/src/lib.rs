@@ -19,6 +19,7 @@ mod access;
 mod batches;
 mod chunks;
 mod client;
+mod client_counts;
 mod client_limits;
 mod commands;
 mod connection;

@@ -120,6 +120,8 @@ pub(crate) struct Published {
     db: u8,
     is_resp3: bool,
     is_blocked: bool,
+    has_timeout: bool,
+    is_watching: bool,
     subscriptions: [usize; 3],
     queued: Option<usize>,
 }
@@ -317,6 +319,8 @@ impl Session {
             db: self.db,
             is_resp3: self.out.is_resp3,
             is_blocked: self.blocked.is_some(),
+            has_timeout: self.blocked.as_ref().is_some_and(|blocked| blocked.deadline.is_some()),
+            is_watching: self.watches.is_some(),
             subscriptions: self.sentinel.as_ref().map_or(self.subscriptions, |own| own.counts()),
             queued: self.transaction.as_ref().map(|transaction| transaction.specs.len()),
         };
@@ -326,6 +330,8 @@ impl Session {
             profile.db = current.db;
             profile.is_resp3 = current.is_resp3;
             profile.is_blocked = current.is_blocked;
+            profile.has_timeout = current.has_timeout;
+            profile.is_watching = current.is_watching;
             profile.subscriptions = current.subscriptions;
             profile.queued = current.queued;
         }

@@ -37,6 +37,8 @@ pub(crate) struct Statistics {
     pub(crate) hits: ThreadCounter,
     pub(crate) misses: ThreadCounter,
     pub(crate) commands_per_second: Count,
+    pub(crate) received_bytes_per_second: Count,
+    pub(crate) sent_bytes_per_second: Count,
     /// The error that writes get, while a local replica is full.
     pub(crate) lack_of_room: Mutex<Option<crate::health::LackOfRoom>>,
     /// What holds commands up.
@@ -54,6 +56,8 @@ impl Statistics {
             hits: ThreadCounter::default(),
             misses: ThreadCounter::default(),
             commands_per_second: Count::default(),
+            received_bytes_per_second: Count::default(),
+            sent_bytes_per_second: Count::default(),
             lack_of_room: Mutex::default(),
             waits: Mutex::default(),
             slow_log: Mutex::default(),

@@ -34,7 +34,7 @@ impl Hub {
             lock(&self.recent_statistics).iter().map(|(shard, it)| (*shard, it.counters.evicted)).collect();
         Summary {
             keyspace: self.name.to_string(),
-            clients: self.clients().len() as u64,
+            clients: self.client_counts.open(),
             hits: self.statistics.hits.get(),
             misses: self.statistics.misses.get(),
             evicted,

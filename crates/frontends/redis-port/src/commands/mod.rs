@@ -54,6 +54,10 @@ async fn dispatch(session: &mut Session, args: &[&[u8]], out: &mut Output) -> Re
         ("save" | "bgsave" | "bgrewriteaof" | "lastsave" | "waitaof", _) => {
             persistence::run(&session.hub, name, args, out)?
         }
+        ("monitor", _) => {
+            connection::run(session, name, args, out)?;
+            session.hub.update_script_monitoring().await;
+        }
         ("command", subcommand) => catalog::run(subcommand, args, out)?,
         ("latency", subcommand) => latency::run(&session.hub.statistics, subcommand, &args[2..], out),
         ("acl", "cat") => catalog::list_categories(&args[2..], out)?,
@@ -77,7 +81,7 @@ async fn dispatch(session: &mut Session, args: &[&[u8]], out: &mut Output) -> Re
         ("client", subcommand @ ("list" | "info" | "kill" | "pause" | "unpause")) => {
             clients::run(session, subcommand, args, out)?
         }
-        ("client" | "acl" | "select" | "quit" | "monitor" | "readonly" | "readwrite" | "asking", _) => {
+        ("client" | "acl" | "select" | "quit" | "readonly" | "readwrite" | "asking", _) => {
             connection::run(session, name, args, out)?
         }
         _ => server::run(&session.hub, name, args, out)?,

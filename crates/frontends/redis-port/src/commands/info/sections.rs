@@ -5,6 +5,7 @@ use redis_store::{Feed, unix_ms};
 use types::sync::lock;
 
 use super::Page;
+use crate::client_counts::Counted;
 use crate::commands::data_figures::{fragmentation_ratio, percentage};
 use crate::commands::persistence::{Durability, last_save_time};
 use crate::commands::replication::{Standing, shown_offset};
@@ -43,12 +44,14 @@ pub(super) fn sentinel(page: &mut Page<'_>) {
 }
 
 pub(super) fn clients(page: &mut Page<'_>) {
-    let hub = page.hub;
-    let is_blocked = |profile: &crate::client::Profile| profile.is_blocked || profile.is_paused;
-    page.add("connected_clients", crate::commands::clients::open_clients(hub).len());
+    let (hub, counts) = (page.hub, &page.hub.client_counts);
+    page.add("connected_clients", counts.open());
     page.add("maxclients", hub.settings().text("maxclients"));
-    page.add("blocked_clients", hub.clients().iter().filter(|client| is_blocked(&client.profile())).count());
+    page.add("blocked_clients", counts.of(Counted::Blocked));
     page.add("tracking_clients", lock(&hub.tracker).clients.len());
+    page.add("pubsub_clients", counts.of(Counted::Subscribed));
+    page.add("watching_clients", counts.of(Counted::Watching));
+    page.add("clients_in_timeout_table", counts.of(Counted::BlockedWithTimeout));
     page.add("total_watched_keys", page.data.occupancy.watched_keys);
     page.add("total_blocking_keys", page.data.occupancy.blocking_keys);
     let now = tokio::time::Instant::now();
@@ -125,6 +128,8 @@ pub(super) fn stats(page: &mut Page<'_>) {
     page.add("instantaneous_ops_per_sec", statistics.commands_per_second.get());
     page.add("total_net_input_bytes", hub.traffic.received_bytes.get());
     page.add("total_net_output_bytes", hub.traffic.sent_bytes.get());
+    page.add_ratio("instantaneous_input_kbps", statistics.received_bytes_per_second.get() as f64 / 1024.0);
+    page.add_ratio("instantaneous_output_kbps", statistics.sent_bytes_per_second.get() as f64 / 1024.0);
     page.add("rejected_connections", statistics.rejected_connections.get());
     page.add("sync_full", hub.followers.full_syncs.get());
     page.add("sync_partial_ok", hub.followers.resumptions.get());
@@ -141,6 +146,7 @@ pub(super) fn stats(page: &mut Page<'_>) {
     page.add("pubsub_patterns", data.occupancy.patterns);
     page.add("pubsubshard_channels", data.occupancy.shard_channels);
     page.add("total_error_replies", commands.error_replies());
+    page.add("client_output_buffer_limit_disconnections", hub.client_counts.too_slow.get());
     let denials = &statistics.commands.denials;
     page.add("acl_access_denied_auth", denials.logins.get());
     page.add("acl_access_denied_cmd", denials.commands.get());
