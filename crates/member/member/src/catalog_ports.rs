@@ -142,13 +142,14 @@ impl Follower {
         if config.ports.has(&port.name) {
             return PortState::Overridden;
         }
-        if self.open.contains_key(&port.name) {
-            return PortState::Open;
-        }
         // A Sentinel's clients belong to the keyspace's own port, and would only wait for it.
         let keyspace = port.keyspace();
         if keyspace != port.name && !self.open.contains_key(keyspace) && !config.ports.has(keyspace) {
+            join_all(self.open.remove(&port.name).map(close)).await;
             return PortState::Unbound(format!("the port of {keyspace} is not open on this member"));
+        }
+        if self.open.contains_key(&port.name) {
+            return PortState::Open;
         }
         match open(&self.context, port, offset).await {
             Ok(open) => {

@@ -102,7 +102,11 @@ pub async fn run(client: &Client, args: &UpdateArgs) -> Outcome {
         true => output::json(&json)?,
         false => output::line(format_args!("updated keyspace {name}{hint}"))?,
     }
-    // Ports that remain after one was closed are listed too: those of --listen stay open.
+    let closed = [(args.no_port, &updated.addresses), (args.no_sentinel_port, &updated.sentinel_addresses)];
+    for port in closed.into_iter().filter(|(closes, _)| *closes).flat_map(|(_, ports)| ports) {
+        let (member, address) = (port.member.label(), &port.address);
+        output::warning(format_args!("{member} still has {address}: that is in its --listen, or it is down"));
+    }
     let changes_ports = request.options.keys().any(|option| is_port_option(option));
     if changes_ports { client::ports::report(client, &updated) } else { Ok(()) }
 }

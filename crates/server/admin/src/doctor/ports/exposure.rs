@@ -15,8 +15,7 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
     }
     if let Some(ports) = list(facts, true) {
         let what = format!("on the network, but in protected mode, which refuses other machines: {ports}");
-        let next =
-            "to serve other machines, turn authentication on, or add ?auth=none to the address in --listen";
+        let next = "to serve other machines, turn authentication on, or set the keyspace's port-auth=none, or add ?auth=none to the address in --listen";
         findings.push(Finding::risk(ABOUT, what, next));
     }
     findings
