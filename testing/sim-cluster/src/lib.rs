@@ -37,6 +37,7 @@ mod old_ids;
 mod ordinary_day;
 mod outages;
 mod outside;
+mod ports;
 mod power_cuts;
 mod processes;
 mod races;

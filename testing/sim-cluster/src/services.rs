@@ -16,8 +16,8 @@ use workloads::memcached::Items;
 use workloads::mild::WaitingClients;
 use workloads::outbox::Outbox;
 use workloads::redis::{
-    AclUsers, Cache, Claims, Fallback, Followers, Growth, LargeRequests, MemoryOnly, RedisKeys, Scripts,
-    Structures,
+    AclUsers, Cache, Claims, Fallback, Followers, Growth, LargeRequests, MemoryOnly, Polls, RedisKeys,
+    Scripts, Structures,
 };
 use workloads::registry::{Instances, NodeNames, Routes};
 use workloads::sagas::Sagas;
@@ -38,7 +38,8 @@ use crate::sql::Application;
 use crate::sql::hangs::{self, Payouts};
 use crate::system_quota::SystemQuota;
 use crate::{
-    consul_nodes, mild, moving_keys, old_ids, outages, outside, power_cuts, races, round_trips, wrong_clock,
+    consul_nodes, mild, moving_keys, old_ids, outages, outside, ports, power_cuts, races, round_trips,
+    wrong_clock,
 };
 
 /// The service whose keyspace has no files.
@@ -131,6 +132,7 @@ pub const SERVICES: &[Service] = &[
 #[rustfmt::skip]
 const APPLICATIONS: &[Service] = &[
     service!("jobs", 25, Jobs("jobs")).on("jobs", REDIS).excluding(&[Feature::Mirror]),
+    service!("polls", 20, Polls("polled")).on("polled", PLACED_REDIS).excluding(&[Feature::Mirror]),
     service!("placed-jobs", 15, Jobs("placed-jobs")).on("placed-jobs", PLACED_REDIS).excluding(&[Feature::Mirror]),
     service!("abandoned-writes", 35, |cluster| Orders::new("orders", cluster)).on("orders", REDIS).in_system().excluding(&[Feature::Mirror]),
     service!("consul-locks", 30, Holders::OnSharedNode).in_system().excluding(&[Feature::Mirror]),
@@ -141,7 +143,9 @@ const APPLICATIONS: &[Service] = &[
 /// These change settings, or keep a part of an application hanging. They would disturb the checks of a healthy cluster.
 #[rustfmt::skip]
 const EXTRAS: &[Service] = &[
-    service!("settings", 25, |cluster| Settings::new(cluster, rand::random())).on(TUNED, REDIS),
+    service!("settings", 25, |cluster| Settings::new(cluster, rand::random())).on(TUNED, REDIS).afterwards(ports::check),
+    // Small seeds change ports after `settings`. This one also changes them while the faults run.
+    Service { weight: 0, ..service!("ports", 10, |cluster| ports::Changes::new(cluster)?).afterwards(ports::check) },
     service!("limited-users", 60, |cluster| LimitedUsers::new(cluster)?).needing(Feature::Authentication),
     service!("acl-users", 30, AclUsers { keyspace: "guarded", login: ROOT }).on("guarded", REDIS).needing(Feature::Authentication),
     // Its ports and certificates are for the members' first addresses.

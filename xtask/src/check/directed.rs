@@ -41,6 +41,7 @@ const RUNS: &[(Aim, &str)] = &[
     (Aim::Faults, "$sim-cluster --seeds 50 --mirror"),
     (Aim::Faults, "$sim-cluster --seeds 30 --service hung-transactions"),
     (Aim::Faults, "$sim-cluster --seeds 15 --service system-quota"),
+    (Aim::Faults, "$sim-cluster --seeds 15 --service ports"),
     (Aim::Faults, "$sim-cluster --seeds 60 --forks"),
     (Aim::Faults, "$sim-cluster --seeds 20 --service short-steps"),
     (Aim::Faults, "$sim-cluster --seeds 30 --service redis-followers --service redis-fallback"),
