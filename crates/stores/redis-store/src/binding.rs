@@ -194,6 +194,8 @@ impl Binding for RedisBinding {
                     |it: &Operation| !matches!(it.action, Action::Flush(_) | Action::LimitMemory(_));
                 batch.operations.iter().all(has_one_key).then_some(batch.operations.len())
             }
+            // An idle worker sends one each time that its wait runs out.
+            Request::Unblock(_) => Some(1),
             _ => None,
         }
     }
