@@ -23,15 +23,18 @@ pub const DURABLE: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"
 const SET: &str = "set key:__rand_int__ xxx";
 const GET: &str = "get key:__rand_int__";
 const EVAL: &str = "eval return(redis.call('incr',KEYS[1])) 1 counter:__rand_int__";
+/// What an idle worker sends.
+const EMPTY_POP: &str = "rpop queue:__rand_int__";
 
 /// A load's name, its command, its connections, and the depth of their pipelines.
 type Load = (&'static str, &'static str, usize, u32);
 
-const ONE_MEMBER: [Load; 4] = [
+const ONE_MEMBER: [Load; 5] = [
     ("`SET`", SET, 50, 1),
     ("`SET`, pipeline of 16", SET, 50, 16),
     ("`GET`, pipeline of 16", GET, 50, 16),
     ("`EVAL`, pipeline of 16", EVAL, 50, 16),
+    ("`RPOP` that finds nothing", EMPTY_POP, 50, 1),
 ];
 const WITHOUT_DISK: Load = ("`SET`, pipeline of 16, no disk", SET, 50, 16);
 const AT_LEADER: [Load; 2] =

@@ -11,7 +11,7 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 use cluster::Cluster;
-use cluster::redis::Connection;
+use cluster::redis::{Connection, Reply};
 use cluster::tools::Althing;
 use cluster::wait::until;
 use etcd_proto::etcdserverpb as pb;
@@ -34,6 +34,14 @@ const IN_TURN: usize = 8;
 /// The connections in a window of many clients. Each sends one request.
 const AT_ONCE: usize = 48;
 const VALUE_BYTES: usize = 64;
+
+/// Requests that change nothing, and so must cost no entry. Each is one pipeline.
+const WITHOUT_EFFECT: [(&str, &[&str]); 4] = [
+    ("MULTI of reads", &["MULTI", "GET key0", "TTL key0", "EXEC"]),
+    ("empty RPOP", &["RPOP nothing"]),
+    ("INFO", &["INFO"]),
+    ("COMMAND", &["COMMAND"]),
+];
 
 /// What is done with the counts.
 #[derive(clap::Args)]
@@ -88,6 +96,11 @@ fn redis(meter: &mut Meter) -> anyhow::Result<()> {
             (0..IN_TURN).try_for_each(|_| connections[0].expect(&format!("{name} key0{rest}"), reply))
         })?;
     }
+    for (name, lines) in WITHOUT_EFFECT {
+        meter.measure(&format!("{name} of a lone client"), IN_TURN, |_| {
+            (0..IN_TURN).try_for_each(|_| exchange(&mut connections[0], lines))
+        })?;
+    }
     for (name, rest, reply) in &kinds {
         meter.measure(&format!("{name} of {AT_ONCE} clients"), AT_ONCE, |meter| {
             meter.while_paused(|| {
@@ -96,6 +109,15 @@ fn redis(meter: &mut Meter) -> anyhow::Result<()> {
             })?;
             connections.iter_mut().try_for_each(|connection| expect_reply(connection, reply))
         })?;
+    }
+    Ok(())
+}
+
+fn exchange(connection: &mut Connection, lines: &[&str]) -> anyhow::Result<()> {
+    connection.send_lines(lines)?;
+    for line in lines {
+        let reply = connection.read()?;
+        ensure!(!matches!(reply, Reply::Error(_)), "{line} got {}", reply.flat());
     }
     Ok(())
 }
