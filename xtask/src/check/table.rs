@@ -169,6 +169,7 @@ fn redis() -> Vec<Vec<Row>> { vec![
         gate("redis/reshard", 30 * S).runs("$e2e redis reshard"),
         gate("redis/endings", 40 * S).runs("$e2e redis endings discovery"),
         gate("redis/generated", 20 * S).runs("$e2e redis generated acl").needs(&[Micromamba]),
+        gate("redis/introspection", 30 * S).runs("$e2e redis introspection").needs(&[Micromamba]),
         full("redis/crashes", 3 * MIN).runs("$e2e redis --rounds 5 crashes"),
         full("redis/features", 2 * MIN).runs("$e2e redis features"),
         full("redis/limits", 2 * MIN).runs("$e2e redis limits").needs(&[Micromamba]),
@@ -192,7 +193,7 @@ fn redis() -> Vec<Vec<Row>> { vec![
         full("speed/bullmq", 3 * MIN).runs("$e2e redis bullmq --althing $release --baseline $latest").needs(&[NPM]),
     ]),
     guarding("memcached-port redis-machine redis-store testing/e2e/clients/python_pymemcache.py", [
-        quick("memcached/smoke", 30 * S).runs("$e2e memcached").needs(&[MEMCCAPABLE]),
+        quick("memcached/smoke", 30 * S).runs("$e2e memcached").needs(&[MEMCCAPABLE, Package("memcached")]),
         full("memcached/generated", 2 * MIN).runs("$e2e generated memcached").needs(&[Package("memcached")]).guards("testing/e2e/clients/generated"),
     ]),
     guarding("anti-entropy eventual-store eventual-service", [

@@ -69,7 +69,7 @@ pub(crate) trait Protocol: Default + Send {
         Class::of(&operation.action)
     }
 
-    /// Whether it is one of the text protocol's meta commands.
+    /// Whether `stats` counts it in `cmd_meta`. memcached counts only `me` there.
     fn is_meta(_format: &Self::Format) -> bool {
         false
     }

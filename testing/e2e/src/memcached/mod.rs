@@ -9,6 +9,7 @@ use cluster::tools::{self, Althing};
 use rustix::process::Signal;
 
 const PYMEMCACHE: &str = "pymemcache==4.0.0";
+const MEMCACHED: &str = "/usr/bin/memcached";
 const MEMCCAPABLE: &str = "/usr/bin/memccapable";
 const MEMCCAPABLE_TESTS: usize = 54;
 
@@ -38,6 +39,7 @@ pub fn run(althing: &Althing, options: &MemcachedOptions) -> anyhow::Result<()> 
     if !Path::new(MEMCCAPABLE).is_file() {
         tools::install(&["libmemcached-tools"])?;
     }
+    compare_stats(althing)?;
     let python = python()?;
     let script = |phase: &str, port: u16, round: u32| {
         tools::run(client(phase, port)?.arg(round.to_string())).map(drop)
@@ -83,6 +85,15 @@ pub fn run(althing: &Althing, options: &MemcachedOptions) -> anyhow::Result<()> 
     USERS.iter().try_for_each(|line| restored.admin().run(line).map(drop))?;
     script("users", restored.port("memcached", 0), 0)?;
     println!("with authentication on, clients log in by text and by SASL, and roles limit their keys");
+    Ok(())
+}
+
+fn compare_stats(althing: &Althing) -> anyhow::Result<()> {
+    if !Path::new(MEMCACHED).is_file() {
+        tools::install(&["memcached"])?;
+    }
+    let script = tools::scripts_dir().join("clients/memcached_stats.py");
+    print!("{}", tools::run(Command::new("python3").arg("-B").arg(script).arg(&althing.binary))?);
     Ok(())
 }
 

@@ -48,7 +48,8 @@ pub(super) fn compare(althing: &Althing, baseline: &Path) -> anyhow::Result<()> 
 
 /// Jobs a second, and the server's microseconds of CPU for each.
 fn measure(port: u16) -> anyhow::Result<(f64, f64)> {
-    let cpu_seconds = || anyhow::Ok(Connection::open(port)?.info("used_cpu_user")?.parse::<f64>()?);
+    let seconds = |name| anyhow::Ok(Connection::open(port)?.info(name)?.parse::<f64>()?);
+    let cpu_seconds = || anyhow::Ok(seconds("used_cpu_user")? + seconds("used_cpu_sys")?);
     let (before, rate) = (cpu_seconds()?, jobs_per_second(port, JOBS)?);
     Ok((rate, (cpu_seconds()? - before) * 1e6 / f64::from(JOBS)))
 }

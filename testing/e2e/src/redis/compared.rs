@@ -42,6 +42,12 @@ pub(super) fn fallback(althing: &Althing) -> anyhow::Result<()> {
     run(python("restores.py", althing).env("OLD_SERVER", programs::server()?))
 }
 
+pub(super) fn introspection(althing: &Althing) -> anyhow::Result<()> {
+    run(current::with_own_members(althing, "introspection.py")
+        .env("REDIS74_SERVER", programs::redis_7_4()?)
+        .env("VALKEY_SERVER", programs::valkey()?.join("valkey-server")))
+}
+
 pub(super) fn round_trip(althing: &Althing) -> anyhow::Result<()> {
     run(python("cut_over.py", althing).env("REDIS_SERVER", programs::server()?))?;
     run(python("round_trip.py", althing).arg(programs::valkey()?.join("valkey-server")))

@@ -88,6 +88,8 @@ enum Part {
     Limits,
     /// `ACL` commands, and a command that is too large
     Acl,
+    /// The names and values of `INFO`, `CONFIG` and `MEMORY` beside Redis 7.4 and Valkey 9; scripts in `MONITOR`; the cluster's replies
+    Introspection,
     /// Redis 7.4 and Valkey 9 as followers under generated commands, kills and changes of leader; tools, shards and rights
     Followers,
     /// `althing fallback` with Redis 7.0 and Sentinel; restores beside a fallback and waiting clients, and of one prefix
@@ -138,6 +140,7 @@ pub fn run(althing: &Althing, options: &RedisOptions) -> anyhow::Result<()> {
         Part::Providers => current::imports(althing, "providers.py", &[]),
         Part::HostedMillion => current::imports(althing, "hosted.py", &["--keys", "1000000"]),
         Part::Limits => clients::limits(althing),
+        Part::Introspection => compared::introspection(althing),
         Part::Acl => current::acl(althing),
         Part::Fallback => compared::fallback(althing),
         Part::Followers => compared::followers(althing),

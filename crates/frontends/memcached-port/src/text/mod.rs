@@ -122,7 +122,7 @@ impl Protocol for Text {
     }
 
     fn is_meta(format: &Format) -> bool {
-        matches!(format, Format::Meta(_))
+        matches!(format, Format::Meta(meta) if meta.kind == MetaKind::Debug)
     }
 
     fn take_rejection(&mut self) -> Option<(Class, Reason)> {
