@@ -19,7 +19,7 @@ const MARKERS: &str = "not (onlycluster or redismod or ssl or replica or fixed_c
 const KEYWORDS: &str = "not (RedisDown or test_sync or test_psync or shutdown)";
 
 /// The tests that Redis passes and a member does not. `docs/reference/redis-compatibility.md` says why.
-const KNOWN_FAILURES: [&str; 14] = [
+const KNOWN_FAILURES: [&str; 12] = [
     "test_acl_deluser",
     "test_acl_dryrun",
     "test_acl_genpass",
@@ -30,9 +30,7 @@ const KNOWN_FAILURES: [&str; 14] = [
     "test_failed_entry_releases_connection",
     "test_info_with_non_utf8_errorstat",
     "test_lolwut",
-    "test_lua_script",
     "test_memory_malloc_stats",
-    "test_memory_stats",
     "test_replicaof",
 ];
 
