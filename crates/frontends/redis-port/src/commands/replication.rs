@@ -32,16 +32,9 @@ impl Standing {
     /// Every member takes writes, and some clients send none to a server that calls itself a replica in `INFO`. So outside a cluster a
     /// member does that only if the keyspace asks for it.
     pub(super) fn for_info(hub: &Hub, shards: &Shards) -> Standing {
-        Standing::of(hub, shards, hub.has_option(RedisModel::FOLLOWER_ROLE_OPTION, "replica"))
-    }
-
-    fn of(hub: &Hub, shards: &Shards, names_replicas: bool) -> Standing {
-        let is_in_sync = |member| hub.is_in_sync(shards, 0, member);
-        if names_replicas
-            && !shards.is_cluster()
-            && let Some(master) = hub.followed_master(shards)
-        {
-            return Standing::Replica { master, is_in_sync: is_in_sync(hub.member()) };
+        let names_replicas = hub.has_option(RedisModel::FOLLOWER_ROLE_OPTION, "replica");
+        if names_replicas && let Some(follower) = Standing::follower(hub, shards) {
+            return follower;
         }
         if let Some((host, port)) = hub.unreached_master(shards) {
             return Standing::Unlinked { host, port };
@@ -52,9 +45,20 @@ impl Standing {
         let mut replicas = Vec::new();
         if names_replicas && shards.is_led_by(0, hub.member()) {
             replicas = hub.hosts(0);
-            replicas.retain(|host| host.member != hub.member() && is_in_sync(host.member));
+            replicas.retain(|host| host.member != hub.member() && hub.is_in_sync(shards, 0, host.member));
         }
         Standing::Master { replicas }
+    }
+
+    /// Sentinel's clients check that a server has the role that they were told, so a replica always says so in `ROLE`.
+    fn for_role(hub: &Hub, shards: &Shards) -> Standing {
+        Standing::follower(hub, shards).unwrap_or_else(|| Standing::for_info(hub, shards))
+    }
+
+    /// Outside a cluster, if Sentinel offers this member as a replica.
+    fn follower(hub: &Hub, shards: &Shards) -> Option<Standing> {
+        let master = hub.followed_master(shards).filter(|_| !shards.is_cluster())?;
+        Some(Standing::Replica { master, is_in_sync: hub.is_in_sync(shards, 0, hub.member()) })
     }
 
     fn in_cluster(hub: &Hub, shards: &Shards) -> Standing {
@@ -81,12 +85,12 @@ pub(super) fn shown_offset(report: &Report, shards: &Shards) -> u64 {
     if shards.is_cluster() && !report.has_backlog { OFFSET_WITHOUT_STREAM } else { report.end }
 }
 
-/// `ROLE`. Sentinel's clients check that a server has the role that they were told, so it always names replicas.
+/// `ROLE`.
 pub(super) async fn role(hub: &Hub, out: &mut Output) {
     let shards = hub.shards();
     let report = Report::of(hub, &shards).await;
     let offset = shown_offset(&report, &shards);
-    match Standing::of(hub, &shards, true) {
+    match Standing::for_role(hub, &shards) {
         Standing::Master { replicas } => {
             let followers = report.followers.iter().filter(|it| it.is_online);
             let followers = followers.map(|it| (&it.host, it.port, it.acknowledged));
