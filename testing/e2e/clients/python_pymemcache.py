@@ -84,7 +84,9 @@ def binary_status(connection: socket.socket, opcode: int, key: bytes, value: byt
 def users() -> None:
     converse(
         ("get cas", "CLIENT_ERROR unauthenticated"),
+        ("lru_crawler metadump all", "CLIENT_ERROR unauthenticated"),
         ("set login 0 0 10\r\nann annpwd", "STORED"),
+        ("lru_crawler metadump all", "END"),
         ("set ann/k 0 0 1\r\nv", "STORED"),
         ("get ann/k", "VALUE ann/k 0 1\r\nv\r\nEND"),
         ("mg cas v", "CLIENT_ERROR permission denied"),
