@@ -183,7 +183,9 @@ impl Backend {
 
     /// Whether this member can run no write now, and will again without an operator.
     pub(crate) fn is_out_of_service(&self) -> bool {
-        self.is_leaderless() || budget::withdrawal::admit().is_err()
+        self.is_leaderless()
+            || self.look(Link::local).is_some_and(|shard| shard.node().outage().is_some())
+            || budget::withdrawal::admit().is_err()
     }
 
     /// Returns once this member has caught up, and has found a replica of the keyspace. Before, it may not know that authentication is on.

@@ -222,10 +222,13 @@ impl<'c, P: Protocol> Connection<'c, P> {
                             batch((&operation, &format), &commands).map(|(it, _)| it.clone()).collect();
                         let quiet_keys = quietly_written_keys::<P>((&operation, &format), &commands);
                         let mut tracing = Tracing::default();
+                        // The quorum may be back by the time that a refusal arrives.
+                        let was_out_of_service = !quiet_keys.is_empty() && self.backend.is_out_of_service();
                         let result = self
                             .run_batch(rights.clone(), operations, quiet_keys, awaited_writes, &mut tracing)
                             .await;
                         if let Err(error) = &result
+                            && (was_out_of_service || self.backend.is_out_of_service())
                             && self.must_wait((&operation, &format), &commands)
                         {
                             commands.push_front(Command::Run(operation, format));

@@ -4,7 +4,8 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use redis_machine::{Commands, Error, Outcome, Reader, Request};
-use redis_store::{Company, Label, Mode, RunError, unix_ms};
+use redis_store::{Company, Label, Link, Mode, RunError, unix_ms};
+use tokio::time::Instant;
 
 use crate::meter::operation_name;
 use crate::session::{ReplyMode, Session};
@@ -12,8 +13,11 @@ use crate::session::{ReplyMode, Session};
 /// Answers `PING` and `ECHO` on a member that does not host the shard.
 static EMPTY_SHARD: LazyLock<Reader> = LazyLock::new(Reader::default);
 
-/// Between two attempts of writes that wait for a leader.
+/// Between two attempts of writes that wait for a quorum.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long such writes wait if their client wants an answer after them. It is as long as any write waits.
+const AWAITED_MAX: Duration = Duration::from_secs(15);
 
 /// Why a batch has no outcome.
 pub(crate) enum Failure {
@@ -50,16 +54,38 @@ pub(crate) fn company_of(session: &Session) -> Company {
     Company { is_anonymous, label }
 }
 
-/// Whether the pipeline is tried again after the shard was unavailable. A client that has turned its replies off would not see the
-/// refusal. Its connection is not read meanwhile, so it is slowed down once the socket is full.
-pub(crate) fn waits_for_leader(session: &Session, shard: usize) -> bool {
-    let is_unobserved =
-        session.reply_mode == ReplyMode::Off || session.pipeline.steps.iter().all(|it| it.is_muted);
+/// Whether the pipeline has writes whose client would not see a refusal. They wait for a quorum instead. The connection is not read
+/// meanwhile, so its client is slowed down once the socket is full.
+pub(crate) fn is_unobserved(session: &Session) -> bool {
     session.pipeline.has_muted_write()
-        && is_unobserved
-        && session.shards.link(shard).leader().is_none()
-        && !session.hub.is_closed()
-        && session.hub.shards().shares(shard, &session.shards)
+        && (session.reply_mode == ReplyMode::Off || session.pipeline.steps.iter().all(|it| it.is_muted))
+}
+
+fn lacks_quorum(link: &Link) -> bool {
+    link.leader().is_none() || link.local().is_some_and(|shard| shard.node().outage().is_some())
+}
+
+/// Runs a request again for as long as it is refused for lack of a quorum, and its port and shard exist.
+async fn run_patiently(session: &Session, shard: usize, request: &mut Request) -> Result<Outcome, RunError> {
+    let link = session.shards.link(shard);
+    let is_awaited = session.reply_mode != ReplyMode::Off
+        || session.last_command.spec.is_some_and(|last| matches!(last.name, "client|reply" | "reset"));
+    let deadline = is_awaited.then(|| Instant::now() + AWAITED_MAX);
+    loop {
+        // The quorum may be back by the time that the refusal arrives.
+        let has_lacked_quorum = lacks_quorum(link);
+        let result = link.run_write(request, company_of(session)).await;
+        let must_wait = matches!(result, Err(RunError::Unavailable(_)))
+            && (has_lacked_quorum || lacks_quorum(link))
+            && deadline.is_none_or(|deadline| Instant::now() < deadline)
+            && !session.hub.is_closed()
+            && session.hub.shards().shares(shard, &session.shards);
+        if !must_wait {
+            return result;
+        }
+        sim_hooks::reached!("a Redis write that asks for no reply waits for a quorum");
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
 }
 
 /// Runs `commands` on a shard, which may refuse some. They are left as they were.
@@ -79,7 +105,9 @@ pub(crate) async fn execute(
         return Ok(outcome);
     }
     let mut request = Request::Batch(batch);
-    let mut result = if mode == Mode::Log {
+    let result = if mode == Mode::Log && is_unobserved(session) {
+        Box::pin(run_patiently(session, shard, &mut request)).await
+    } else if mode == Mode::Log {
         let tried = if session.pipeline.needs_trial() { link.try_as_read(&request).await } else { None };
         match tried {
             Some(outcome) => Ok(outcome),
@@ -88,11 +116,6 @@ pub(crate) async fn execute(
     } else {
         link.run(&mut request, mode).await
     };
-    while matches!(result, Err(RunError::Unavailable(_))) && waits_for_leader(session, shard) {
-        sim_hooks::reached!("a Redis write that asks for no reply waits for a quorum");
-        tokio::time::sleep(RETRY_INTERVAL).await;
-        result = Box::pin(link.run(&mut request, mode)).await;
-    }
     if let Request::Batch(batch) = request {
         *commands = batch.commands;
     }

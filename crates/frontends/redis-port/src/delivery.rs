@@ -9,7 +9,7 @@ use serving::lifecycle::RoundTime;
 use sim_hooks::{knob, reached};
 use trace_spans::{Span, TraceId};
 
-use crate::batches::{Failure, execute, propose, waits_for_leader};
+use crate::batches::{Failure, execute, is_unobserved, propose};
 use crate::chunks::BatchChunks;
 use crate::client::Mail;
 use crate::meter::Ending;
@@ -119,7 +119,7 @@ pub(crate) fn deliver_merged(session: &mut Session, answer: Answer<'_>) -> bool 
 pub(crate) async fn finish_merged(session: &mut Session, answer: Answer<'_>) {
     let result = match answer.outcome() {
         Ok(None) => return flush(session).await,
-        Err(RunError::Unavailable(_)) if waits_for_leader(session, session.pipeline.shard.unwrap_or(0)) => {
+        Err(RunError::Unavailable(_)) if is_unobserved(session) => {
             return flush(session).await;
         }
         Ok(Some(outcome)) => {

@@ -3,7 +3,7 @@
 use std::io::{ErrorKind, Read, Write};
 use std::thread::sleep;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use cluster::wait::{PATIENCE, until_ok};
 use cluster::{Cluster, http};
 use rustix::process::Signal;
@@ -29,8 +29,9 @@ pub(super) fn run(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.spawn(0)?;
     let mut client = until_ok("the port is bound", || http::connect(cluster.nodes[0].address(PORT)))?;
     client.set_read_timeout(Some(PATIENCE))?;
-    ensure!(client.read(&mut [0])? == 0, "the connection stays open");
-    println!("a member that starts without a quorum turns the clients of a keyspace away");
+    let refusal = std::io::read_to_string(&mut client).context("the connection stays open")?;
+    ensure!(refusal.starts_with("-LOADING"), "a starting member answers {refusal:?}");
+    println!("a member that starts without a quorum tells the clients of a keyspace that it is loading");
     Ok(())
 }
 

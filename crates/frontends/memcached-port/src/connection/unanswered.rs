@@ -27,11 +27,11 @@ const SILENCE_MAX: Duration = Duration::from_secs(15);
 type Commands<P> = VecDeque<Command<<P as Protocol>::Format>>;
 
 impl<P: Protocol> Connection<'_, P> {
-    /// Whether these commands wait for the member to serve again, after the first of them has failed.
+    /// Whether these commands wait for the member to serve again, after the first of them has failed for lack of that.
     pub(super) fn must_wait(&self, first: (&Operation, &P::Format), following: &Commands<P>) -> bool {
         let has_quiet_write =
             (is_write(first.0) && !P::asks_for_reply(first.1)) || following.iter().any(is_quiet_write::<P>);
-        has_quiet_write && self.backend.is_out_of_service() && !self.driver.is_stopping()
+        has_quiet_write && !self.driver.is_stopping()
     }
 
     /// Waits until `commands` can be tried again, after their first batch has failed with `error`. It leaves those that are still to run.
