@@ -77,8 +77,11 @@ fn cut_off(cluster: &mut Cluster) -> anyhow::Result<()> {
     ensure!(status(cluster, 0, &log_in(cluster)?, stale_read)? == 503, "etcd's API serves the login");
     ensure!(connection.call("acl whoami").is_err(), "the Redis port serves an open connection");
     cluster.redis("redis", 0)?.expect("auth ann pw", "TRYAGAIN this member has had no quorum")?;
-    client(cluster, "root")
-        .run(&format!("snapshot save {} --keyspace default", cluster.dir().join("saved.db").display()))?;
+    // The member cannot know what the others have committed, so the file is saved and reported as partial.
+    let saved = cluster.dir().join("saved.db");
+    let save = format!("snapshot save {} --keyspace default", saved.display());
+    client(cluster, "root").is_refused(&save, "was saved, but is partial")?;
+    ensure!(saved.exists(), "root got no backup");
 
     cluster.restart(&[1, 2])?;
     expect(cluster, &ann, &put, 200)?;
