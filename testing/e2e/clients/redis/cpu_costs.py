@@ -5,11 +5,14 @@ A figure is the time of the whole process in the best of a few rounds, divided b
 """
 
 import hashlib
+import json
 import math
 import re
+import resource
 import select
 import time
 from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from itertools import chain, islice
 from pathlib import Path
@@ -34,9 +37,25 @@ VALKEY_FLAGS = ("--appendonly", "yes", "--appendfsync", "always", "--auto-aof-re
 UNMEASURED = {"flushall", "object|freq", "function|delete", "function|flush", "function|load", "function|restore"}
 # These do more than in Valkey: WATCH is a durable write, and the others write a line to the audit log. They count, but cannot fail the check.
 EXCUSED = {"watch", "swapdb", "flushdb"}
+# These are measured beside so many idle connections, which must not add to their cost.
+CROWDED = {"info"}
+IDLE_CLIENTS = 3_000
 SCRIPT = "return redis.call('get', KEYS[1])"
 LIBRARY = """#!lua name=costs
 redis.register_function{function_name='read', flags={'no-writes'}, callback=function(keys) return redis.call('get', keys[1]) end}"""
+LARGE_LIBRARY = "#!lua name=large\n" + "".join(f"redis.register_function('f{it}', function() return {it} end)\n" for it in range(1000))
+# Scripts that spend their time in Lua's libraries. ARGV[1] is the number of turns, or the text to work on.
+LIBRARY_SCRIPTS = {
+    "find": "for _ = 1, ARGV[1] do KEYS[1]:find(':', 1, true) KEYS[1]:match('^(%a+):') end",
+    "gmatch": "for _ in ARGV[1]:gmatch('[^,]+') do end",
+    "gsub": "return #ARGV[1]:gsub('%d+', function(digits) return #digits end)",
+    "bit": "local n = 0 for i = 1, ARGV[1] do n = bit.bxor(bit.band(n * 31, 65535), i) end return n",
+    "struct": "for i = 1, ARGV[1] do struct.unpack('>I4s', struct.pack('>I4s', i, KEYS[1])) end",
+    "tables": "local t = {} for i = 1, ARGV[1] do t[i] = i end for _, it in pairs(t) do table.insert(KEYS, it) end",
+    "calls": "for i = 1, ARGV[1] do redis.call('hexists', KEYS[1], i) end",
+    "cjson": "return #cjson.encode(cjson.decode(ARGV[1]))",
+    "cmsgpack": "return #cmsgpack.unpack(cmsgpack.pack(cjson.decode(ARGV[1])))",
+}
 END = b"the end of a pipeline"
 
 
@@ -83,6 +102,10 @@ def arguments(name: str, size: int) -> Iterable[object]:
             return [hashlib.shake_128().digest(10 * size)]
         case "sha":
             return [hashlib.sha1(SCRIPT.encode()).hexdigest()]
+        case "json":
+            return [json.dumps([{"id": it, "name": f"member:{it}"} for it in numbers])]
+        case _ if name.startswith("script:"):
+            return [LIBRARY_SCRIPTS[name.removeprefix("script:")]]
     raise ValueError(f"unknown word @{name}")
 
 
@@ -117,13 +140,14 @@ def fill(size: int) -> Iterator[bytes]:
     yield request("xgroup", "create", "quiet", "group", 0, "mkstream")
     yield request("script", "load", SCRIPT)
     yield request("function", "load", "replace", LIBRARY)
+    yield request("function", "load", "replace", LARGE_LIBRARY)
 
 
 class Server:
     """A server that `fill` has filled."""
 
     def __init__(self, connection: Connection, size: int, data: bytes) -> None:
-        self.socket, self.size = connection.socket, size
+        self.socket, self.port, self.size = connection.socket, connection.port, size
         self.pid = int(connection.info("process_id"))
         self.expansions: dict[str, tuple[int, bytes]] = {}
         self.exchange(data)
@@ -213,6 +237,17 @@ def measure(case: Case, member: Server, valkey: Server) -> tuple[float, float]:
     return our / depth * 1e6, their / depth * 1e6
 
 
+def connect_crowd(case: Case, *servers: Server) -> ExitStack:
+    """The idle connections of a CROWDED case."""
+    crowd = ExitStack()
+    if not CROWDED.isdisjoint(case.names()):
+        _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+        for server in servers * IDLE_CLIENTS:
+            crowd.enter_context(closing(Connection(server.port))).call("ping")
+    return crowd
+
+
 def check_coverage(cases: list[Case], ours: Connection, theirs: Connection) -> None:
     of_data = {name for category in ("read", "write") for name in theirs.call(f"command list filterby aclcat {category}")}
     missing = of_data.intersection(ours.call("command list")).difference(UNMEASURED, *(case.names() for case in cases))
@@ -231,7 +266,8 @@ def compare_cpu(ours: Connection, theirs: Connection, pattern: str) -> bool:
         member, valkey = Server(ours, size, data), Server(theirs, size, data)
         print(f"{f'microseconds with {size:,} elements':72}{'Althing':>11}{'Valkey':>11}{'ratio':>7}")
         for case in cases:
-            our, their = measure(case, member, valkey)
+            with connect_crowd(case, member, valkey):
+                our, their = measure(case, member, valkey)
             ratios.append(our / their)
             is_within &= our <= RATIO_MAX * their or not EXCUSED.isdisjoint(case.names())
             print(f"{case.command:72}{our:11.1f}{their:11.1f}{our / their:7.1f}", flush=True)

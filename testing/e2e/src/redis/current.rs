@@ -53,7 +53,9 @@ pub(super) fn costs(althing: &Althing) -> anyhow::Result<()> {
         .flat_map(|name| [5, 400, 100_000].map(|length| format!("{name}-of-{length}")));
     let kinds = examples.into_iter().chain(collections);
     let memory = Vec::from_iter(kinds.map(|kind| run_on_new_member(althing, "costs.py", &[&kind])));
+    let import = run(python("import_costs.py")?.arg(&althing.binary));
     run_on_new_member(althing, "costs.py", &["cpu"])?;
+    import?;
     memory.into_iter().collect()
 }
 
