@@ -111,6 +111,17 @@ fn add_bits(a: u64, b: u64, c: u64) -> (u64, u64) {
     (a ^ b ^ c, a & b | (a ^ b) & c)
 }
 
+/// Adds four words to the running `ones` and `twos`, and returns the carry. A call would keep the loop from being vectorised.
+#[inline(always)]
+fn add_four(ones: &mut u64, twos: &mut u64, [a, b, c, d]: [u64; 4]) -> u64 {
+    let (sum, first) = add_bits(*ones, a, b);
+    let (sum, second) = add_bits(sum, c, d);
+    let (twos_sum, carry) = add_bits(*twos, first, second);
+    *ones = sum;
+    *twos = twos_sum;
+    carry
+}
+
 /// Sums eight words with carry-save adders, and counts only the carries (Harley and Seal). A portable build has no instruction that counts.
 fn count_in_strides(strides: &[[u8; STRIDE]]) -> usize {
     const LANES: usize = STRIDE / 64;
@@ -119,15 +130,10 @@ fn count_in_strides(strides: &[[u8; STRIDE]]) -> usize {
         let words = stride.as_chunks::<8>().0;
         for lane in 0..LANES {
             let word = |at: usize| u64::from_le_bytes(words[at * LANES + lane]);
-            let mut add_four = |at: usize| {
-                let (sum, first) = add_bits(ones[lane], word(at), word(at + 1));
-                let (sum, second) = add_bits(sum, word(at + 2), word(at + 3));
-                let carry;
-                (ones[lane], (twos[lane], carry)) = (sum, add_bits(twos[lane], first, second));
-                carry
-            };
-            let carry;
-            (fours[lane], carry) = add_bits(fours[lane], add_four(0), add_four(4));
+            let low = add_four(&mut ones[lane], &mut twos[lane], [word(0), word(1), word(2), word(3)]);
+            let high = add_four(&mut ones[lane], &mut twos[lane], [word(4), word(5), word(6), word(7)]);
+            let (sum, carry) = add_bits(fours[lane], low, high);
+            fours[lane] = sum;
             eights[lane] += u64::from(carry.count_ones());
         }
     }
