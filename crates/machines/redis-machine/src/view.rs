@@ -34,6 +34,8 @@ pub(crate) struct Caller<'a> {
     /// Set while a blocked command runs again: the only key that it may use.
     pub(crate) ready_key: Option<Bytes>,
     pub(crate) rng: RefCell<Rng>,
+    /// A command has picked something at [`random`](Caller::random).
+    pub(crate) has_drawn: Cell<bool>,
     pub(crate) blocked: RefCell<Option<Blocked>>,
     /// A key has expired by the reader's clock but not by the log's, so only the log can say whether it exists.
     pub(crate) needs_log: Cell<bool>,
@@ -58,6 +60,7 @@ impl<'a> Caller<'a> {
             room: Ok(()),
             ready_key: None,
             rng: RefCell::new(rng),
+            has_drawn: Cell::new(false),
             blocked: RefCell::new(None),
             needs_log: Cell::new(false),
             hits: Cell::new(0),
@@ -97,6 +100,7 @@ impl<'a> Caller<'a> {
 
     /// A random number below `bound`.
     pub(crate) fn random(&self, bound: usize) -> usize {
+        self.has_drawn.set(true);
         self.rng.borrow_mut().below(bound as u64) as usize
     }
 

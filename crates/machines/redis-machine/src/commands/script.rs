@@ -137,6 +137,7 @@ pub(super) fn invoke(cx: &mut Context<'_>, program: Program<'_>, args: &[&[u8]],
     let (mut engine, db, was_nested) = (std::mem::take(cx.engine), cx.caller.db, cx.caller.is_nested);
     (cx.caller.is_nested, cx.caller.is_in_script) = (true, true);
     let memory_before = cx.state.used_memory();
+    cx.caller.has_drawn.set(false);
     let mut host = ScriptHost {
         may_write: !program.only_reads(),
         needs_log: false,
@@ -146,7 +147,8 @@ pub(super) fn invoke(cx: &mut Context<'_>, program: Program<'_>, args: &[&[u8]],
         cx,
     };
     let result = engine.run(call, &mut host);
-    let needs_log = host.needs_log;
+    let has_drawn = engine.has_drawn || host.cx.caller.has_drawn.get();
+    let needs_log = host.needs_log || (host.may_write && has_drawn);
     // A run that is too long for the log says nothing about the next one, unless it has written.
     let is_long = cx.effects.script.is_recording() || matches!(result, Err(Stop::CutShort(_)));
     if needs_log {

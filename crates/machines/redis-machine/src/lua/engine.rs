@@ -55,11 +55,13 @@ pub(crate) struct Engine {
     version: Version,
     /// The last short script that was hashed, and its SHA-1. Clients of `EVAL` send the same text again and again.
     last_hashed: Option<(Vec<u8>, String)>,
+    /// The last script has used `math.random`.
+    pub(crate) has_drawn: bool,
 }
 
 impl Default for Engine {
     fn default() -> Engine {
-        Engine { mode: Mode::default(), version: Version::SUPPORTED, last_hashed: None }
+        Engine { mode: Mode::default(), version: Version::SUPPORTED, last_hashed: None, has_drawn: false }
     }
 }
 
@@ -142,10 +144,14 @@ impl Engine {
         host: &mut dyn Host,
     ) -> std::result::Result<Output, Stop> {
         let mut recorder = Recorder { host, replies: VecDeque::new(), is_recording: true };
+        let mut has_drawn = false;
         let result = self.attempt(self.mode.memory_max(), |vm, is_first| {
             recorder.is_recording = is_first;
-            vm.run(call, &mut recorder)
+            let result = vm.run(call, &mut recorder);
+            has_drawn = vm.has_drawn;
+            result
         });
+        self.has_drawn = has_drawn;
         result.map_err(|failure| match (failure, call.entry) {
             (Failure::Raised(error), Entry::Function(name)) => {
                 Stop::Failed(Error(format!("{} script: {name}", error.0).into()))

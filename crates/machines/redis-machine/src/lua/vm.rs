@@ -4,6 +4,7 @@ use bytes::Bytes;
 use mlua::state::{GcIncParams, GcMode};
 use mlua::{Function, Lua, LuaOptions, LuaString, StdLib, Table, Value};
 use state_machine::Version;
+use types::Rng;
 
 use super::convert::raised;
 use super::host::Host;
@@ -65,6 +66,8 @@ pub(super) struct Vm {
     /// The size of their source texts.
     pub(super) compiled_bytes: usize,
     pub(super) is_reusable: bool,
+    /// The last run has used `math.random`.
+    pub(super) has_drawn: bool,
 }
 
 impl Vm {
@@ -89,6 +92,7 @@ impl Vm {
             memory_limit: usize::MAX,
             compiled_bytes: 0,
             is_reusable: true,
+            has_drawn: false,
         })
     }
 
@@ -164,6 +168,7 @@ impl Vm {
         });
         let is_out_of_memory = result.as_ref().is_err_and(|error| message_of(error) == OUT_OF_MEMORY);
         let aborted = run.abort.or(is_out_of_memory.then_some(Abort::Memory));
+        self.has_drawn = run.rng != Rng::new(seed);
         self.is_reusable &= aborted.is_none() && !run.has_overflowed;
         match (aborted, result) {
             (Some(reason), _) => Err(Failure::Aborted(reason)),

@@ -75,6 +75,10 @@ impl Interpreter {
         let mut host = ReadingHost { view, caller, used, may_write: !program.only_reads(), tries_writes };
         self.engine.set_version(view.state.version());
         let result = self.engine.run(call, &mut host);
+        // The log would draw again. If only the unlucky draws were answered here, a write with the chance p would happen with the chance p².
+        if host.may_write && tries_writes && (self.engine.has_drawn || host.caller.has_drawn.get()) {
+            host.caller.needs_log.set(true);
+        }
         outer.hits.set(outer.hits.get() + host.caller.hits.get());
         outer.misses.set(outer.misses.get() + host.caller.misses.get());
         outer.needs_log.set(outer.needs_log.get() || host.caller.needs_log.get());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use redis_machine::{Error, Interpreter, ReadLimit, Request, TooLong};
 use state_machine::Version;
 
-use crate::replica::{Replica, batch, client, lines, text};
+use crate::replica::{Replica, batch, client, text};
 
 #[test]
 fn a_lowered_limit_is_reached_in_steps_on_which_replicas_agree_and_writes_go_on_meanwhile() {

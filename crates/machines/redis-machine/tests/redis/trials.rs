@@ -196,6 +196,21 @@ fn a_script_that_catches_the_error_of_its_write_is_logged_all_the_same() {
 }
 
 #[test]
+fn a_script_that_may_write_is_logged_whatever_it_draws_at_random() {
+    let mut replica = filled();
+    for draw in ["math.random()", "#redis.call('srandmember', 'set')"] {
+        let script = format!("if {draw} < 0 then redis.call('incr', 'n') end return 1");
+        let [call, read_only] =
+            ["eval", "eval_ro"].map(|name| batch(client(1, 1), &[vec![name, &script, "0"]]));
+        replica.run_batch(batch(client(1, 1), &[vec!["script", "load", &script]]));
+        assert_eq!(tried(&replica, &call), None, "{draw}");
+        replica.run_batch(call.clone());
+        assert!(!replica.reader().lock().may_change_nothing(&call, replica.now_ms), "{draw}");
+        assert_eq!(tried(&replica, &read_only).as_deref(), Some(":1"));
+    }
+}
+
+#[test]
 fn a_long_script_that_only_reads_runs_on_a_copy() {
     let mut replica = Replica::new();
     let call = batch(client(1, 1), &[vec!["eval", "for _ = 1, 1e6 do end return 1", "0"]]);
