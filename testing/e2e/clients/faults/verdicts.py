@@ -133,6 +133,14 @@ EXCEPTIONS = (
         (PARTITION,),
         clients=("pymemcache",),
     ),
+    Exemption(
+        "J",
+        # Two counters use each member, and each fails ten times a second. So this allows two seconds for each restart.
+        {"errors": 40 * RESTARTS},
+        "As for E. One refused connection makes this client fail every call for that server for a second. memcached is mostly back before the client connects again",
+        (ROLLING_RESTART,),
+        clients=HASH_CLIENTS,
+    ),
 )
 
 
