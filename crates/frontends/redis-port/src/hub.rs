@@ -367,7 +367,7 @@ impl Hub {
     fn send_to_monitors(&self, sender: &dyn Display, db: u8, args: &[&[u8]]) {
         let now_ms = unix_ms();
         let mut line = format!("{}.{:03}000 [{db} {sender}]", now_ms / 1000, now_ms % 1000);
-        redacted(args).iter().for_each(|arg| line += &format!(" \"{}\"", arg.escape_ascii()));
+        redacted(args).iter().for_each(|arg| push_quoted(&mut line, arg));
         lock(&self.monitors).iter().for_each(|monitor| monitor.send(Mail::Monitor(line.clone())));
     }
 
@@ -466,4 +466,18 @@ impl Listener for Hub {
             }
         }
     }
+}
+
+/// Appends an argument to a line of `MONITOR`, with Redis' escapes.
+fn push_quoted(line: &mut String, arg: &[u8]) {
+    line.push_str(" \"");
+    for &byte in arg {
+        match byte {
+            b'\'' => line.push('\''),
+            0x07 => line.push_str("\\a"),
+            0x08 => line.push_str("\\b"),
+            _ => line.extend(byte.escape_ascii().map(char::from)),
+        }
+    }
+    line.push('"');
 }

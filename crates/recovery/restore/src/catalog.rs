@@ -177,5 +177,7 @@ pub(crate) fn create_request(entry: &Entry) -> CreateRequest {
 }
 
 pub(crate) async fn delete(client: &Client, name: &str) -> Result<(), Failure> {
-    Ok(client.api_send::<Value>(Method::DELETE, &format!("{PATH}/{name}"), &()).await.map(drop)?)
+    // The restore of one keyspace leaves users alone, also where it deletes the keyspace to create it again.
+    let path = format!("{PATH}/{name}?keep_users=true");
+    Ok(client.api_send::<Value>(Method::DELETE, &path, &()).await.map(drop)?)
 }

@@ -1,6 +1,7 @@
 //! Running the program and talking to it. Layouts, ports, processes and waits are those of `cluster`.
 
-use std::io::Write;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::num::NonZero;
 use std::process::{Command, ExitStatus, Output, Stdio};
 use std::sync::{Condvar, Mutex};
@@ -131,6 +132,16 @@ pub fn serve(mut command: Command) -> Logged {
 pub fn plan(count: usize) -> Cluster {
     await_permit();
     Cluster::plan(&Althing { binary: PROGRAM.into(), consensus: Default::default() }, count).unwrap()
+}
+
+/// Sends `requests` to a port, and returns all that it answers. The last request must close the connection.
+pub fn converse(address: &str, requests: impl AsRef<[u8]>) -> String {
+    let mut stream = wait_for("the port", || TcpStream::connect(address).ok());
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.write_all(requests.as_ref()).unwrap();
+    let mut replies = Vec::new();
+    stream.read_to_end(&mut replies).unwrap();
+    String::from_utf8_lossy(&replies).into_owned()
 }
 
 /// A cluster of one.

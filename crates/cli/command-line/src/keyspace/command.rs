@@ -16,6 +16,7 @@ use super::plan::{self, PlanArgs};
 use super::repair::{self, RepairArgs};
 use super::replica::{self, MoveArgs, RebuildArgs, ShardArgs};
 use super::reshard::{self, ReshardArgs, Shards};
+use super::roles;
 use super::update::{self, UpdateArgs};
 use crate::eventual::{EventualOptions, Target};
 use crate::failure::{Failure, Outcome};
@@ -220,6 +221,7 @@ async fn create(client: &Client, args: &CreateArgs) -> Outcome {
             output::line(format_args!("created keyspace {name} (model {model}, consensus {consensus})"))?
         }
     }
+    roles::warn_of_grants(client, name, &format!("these roles already have rights in keyspace {name}")).await;
     let has_ports = request.options.keys().any(|option| is_port_option(option));
     if has_ports { client::ports::report(client, &created) } else { Ok(()) }
 }
@@ -298,7 +300,16 @@ async fn delete(client: &Client, name: &str, is_confirmed: bool, is_forced: bool
     let path = format!("{PATH}/{name}{}", if is_forced { "?force=true" } else { "" });
     let answer: serde_json::Value = patient.api_send(Method::DELETE, &path, &()).await.map_err(failure)?;
     restore::warn_of_cut_off(client, name).await;
-    if client.json { output::json(&answer) } else { output::line(format_args!("deleted keyspace {name}")) }
+    let lead = format!("these roles keep their rights, which will hold in a new keyspace {name}");
+    roles::warn_of_grants(client, name, &lead).await;
+    if client.json {
+        return output::json(&answer);
+    }
+    let users = answer["deleted_users"].as_array().into_iter().flatten();
+    match Vec::from_iter(users.filter_map(serde_json::Value::as_str)).join(", ").as_str() {
+        "" => output::line(format_args!("deleted keyspace {name}")),
+        users => output::line(format_args!("deleted keyspace {name} and its users {}", users.escape_debug())),
+    }
 }
 
 fn confirm(name: &str) -> Result<(), Failure> {

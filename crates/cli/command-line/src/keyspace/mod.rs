@@ -6,6 +6,7 @@ mod plan;
 mod repair;
 mod replica;
 mod reshard;
+mod roles;
 mod update;
 
 pub use command::{KeyspaceCommand, parse_zone, run};

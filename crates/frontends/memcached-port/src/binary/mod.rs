@@ -4,7 +4,7 @@ mod reply;
 mod request;
 
 use bytes::{Buf, Bytes, BytesMut};
-use redis_machine::memcached::{Reply, VALUE_BYTES_MAX};
+use redis_machine::memcached::{Operation, Reply, Status, VALUE_BYTES_MAX};
 use serving::failures::Reason;
 
 use self::reply::{Error, Format, Opcode};
@@ -100,6 +100,10 @@ impl Protocol for Binary {
 
     fn take_rejection(&mut self) -> Option<(Class, Reason)> {
         self.rejection.take()
+    }
+
+    fn class_of(operation: &Operation, format: &Format, _: Option<Status>) -> Class {
+        if *format == Format::SILENT { Class::Other } else { Class::of(&operation.action) }
     }
 
     fn asks_for_reply(format: &Format) -> bool {

@@ -113,6 +113,7 @@ impl Protocol for Text {
     /// As memcached counts: `me` is no retrieval, and `mg` touches only an item that it finds.
     fn class_of(operation: &Operation, format: &Format, status: Option<Status>) -> Class {
         match format {
+            Format::Unasked => Class::Other,
             Format::Meta(meta) if meta.kind == MetaKind::Debug => Class::Other,
             Format::Meta(meta) if meta.kind == MetaKind::Get && status == Some(Status::NotFound) => {
                 Class::Get
@@ -153,7 +154,7 @@ impl Protocol for Text {
     }
 
     fn hides_refusal(format: &Format, reply: &Reply) -> bool {
-        *format == Format::Silent && reply.status == Status::OutOfMemory
+        matches!(format, Format::Silent | Format::Unasked) && reply.status == Status::OutOfMemory
     }
 
     fn write_shortage(message: &str, out: &mut Vec<u8>) {
@@ -175,7 +176,7 @@ impl Text {
                 self.rejection = Some((Class::Set, TOO_LARGE));
                 self.skip = Skip(upload.len.saturating_add(2));
                 if upload.store.mode == Mode::Set && upload.store.cas.is_none() {
-                    commands.push(Command::Run(remove_outdated(upload.key), Format::Silent));
+                    commands.push(Command::Run(remove_outdated(upload.key), Format::Unasked));
                 }
                 if upload.format != Format::Silent {
                     commands.push(say("SERVER_ERROR object too large for cache"));

@@ -12,6 +12,8 @@ const BLOCK_END: &[u8] = b"\r\n";
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Format {
     Silent,
+    /// An operation that the client did not ask for.
+    Unasked,
     /// This word for success.
     Word(&'static str),
     Number,
@@ -47,7 +49,7 @@ pub(super) fn write(
     out: &mut Vec<u8>,
 ) -> Option<&'static [u8]> {
     match (format, status) {
-        (Format::Silent, _) | (Format::Value { .. }, Status::NotFound) => {}
+        (Format::Silent | Format::Unasked, _) | (Format::Value { .. }, Status::NotFound) => {}
         (_, Status::NotNumeric) => line(out, "CLIENT_ERROR cannot increment or decrement non-numeric value"),
         (_, Status::OutOfMemory) => line(out, "SERVER_ERROR out of memory storing object"),
         (_, Status::Denied) => line(out, "CLIENT_ERROR permission denied"),
@@ -88,7 +90,8 @@ fn put_number(out: &mut Vec<u8>, mut number: u64) {
 impl Format {
     /// `noreply`, or the flag `q` of a meta command.
     pub(super) fn is_quiet(&self) -> bool {
-        matches!(self, Format::Silent) || matches!(self, Format::Meta(meta) if meta.has(b'q'))
+        matches!(self, Format::Silent | Format::Unasked)
+            || matches!(self, Format::Meta(meta) if meta.has(b'q'))
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use redis_machine::args::{Keyword, Options};
 use redis_machine::{Error, Result, excerpt, parse_i64};
 
-use super::clients::{local_address, open_clients};
+use super::clients::{LocalAddresses, open_clients};
 use crate::client::Client;
 use crate::session::Session;
 
@@ -39,8 +39,8 @@ fn filter<'a>(session: &Session, name: &str, value: &'a [u8]) -> Result<Filter<'
         "type" => of_type(value)?,
         "addr" => Box::new(move |client| client.address.to_string().as_bytes() == value),
         "laddr" => {
-            let is_own = local_address(&session.hub).as_bytes() == value;
-            Box::new(move |_| is_own)
+            let addresses = LocalAddresses::of(&session.hub);
+            Box::new(move |client| addresses.used_by(client).as_bytes() == value)
         }
         "user" => {
             let user = user_named(session, value)?;

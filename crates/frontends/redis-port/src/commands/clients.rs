@@ -12,7 +12,9 @@ use types::sync::lock;
 
 use super::client_filters;
 use crate::client::{Client, Mail};
+use crate::endpoints::Endpoint;
 use crate::hub::{Hub, Pause};
+use crate::sentinel;
 use crate::session::Session;
 
 /// A longer pause is cut to this.
@@ -21,13 +23,13 @@ const PAUSE_MS_MAX: u64 = 365 * 24 * 3_600_000;
 pub(super) fn run(session: &Session, subcommand: &str, args: &[&[u8]], out: &mut Output) -> Result {
     let (hub, args) = (&session.hub, &args[2..]);
     match subcommand {
-        "info" => out.verbatim(&describe(hub, &local_address(hub), &session.client)),
+        "info" => out.verbatim(&describe(hub, &LocalAddresses::of(hub), &session.client)),
         "list" => {
-            let address = local_address(hub);
+            let addresses = LocalAddresses::of(hub);
             let mut clients = listed(session, args)?;
             // That port may be open to clients who must not see the keyspace's.
             clients.retain(|client| session.sentinel.is_none() || client.profile().is_at_sentinel_port);
-            out.verbatim(&clients.iter().map(|client| describe(hub, &address, client)).collect::<String>());
+            out.verbatim(&clients.iter().map(|client| describe(hub, &addresses, client)).collect::<String>());
         }
         "kill" => kill(session, args, out)?,
         "pause" => {
@@ -42,13 +44,28 @@ pub(super) fn run(session: &Session, subcommand: &str, args: &[&[u8]], out: &mut
     Ok(())
 }
 
-/// This member's advertised address.
-pub(super) fn local_address(hub: &Hub) -> String {
-    hub.own_endpoint().map_or(":0".to_owned(), |own| format!("{}:{}", own.host, own.port))
+/// This member's advertised addresses.
+pub(super) struct LocalAddresses {
+    data: String,
+    sentinel: String,
+}
+
+impl LocalAddresses {
+    pub(super) fn of(hub: &Hub) -> LocalAddresses {
+        let text =
+            |own: Option<Endpoint>| own.map_or(":0".to_owned(), |own| format!("{}:{}", own.host, own.port));
+        LocalAddresses { data: text(hub.own_endpoint()), sentinel: text(sentinel::port::own_endpoint(hub)) }
+    }
+
+    /// The address that `client` is connected to.
+    pub(super) fn used_by(&self, client: &Client) -> &str {
+        if client.profile().is_at_sentinel_port { &self.sentinel } else { &self.data }
+    }
 }
 
 /// A line of `CLIENT LIST`. Clients parse every field, so those about Redis' internals are there, as 0.
-fn describe(hub: &Hub, local_address: &str, client: &Client) -> String {
+fn describe(hub: &Hub, addresses: &LocalAddresses, client: &Client) -> String {
+    let local_address = addresses.used_by(client);
     let redirect =
         lock(&hub.tracker).clients.get(&client.id).map(|options| options.redirect.unwrap_or(0) as i64);
     let profile = client.profile().clone();

@@ -1,5 +1,6 @@
 //! The data that this member answers for, and its limits, for `INFO` and `MEMORY`.
 
+use budget::memory::Footprint;
 use redis_machine::limits::DATABASES;
 use redis_machine::{Counters, Occupancy};
 use redis_store::{Gauges, RedisModel, Summary};
@@ -103,7 +104,14 @@ pub(super) fn percentage(part: u64, whole: u64) -> f64 {
     100.0 * part as f64 / whole.max(1) as f64
 }
 
+/// The member's memory as Redis counts it: resident memory includes the pages that files back.
+pub(super) fn footprint() -> Footprint {
+    let resident_bytes = serving::process::recent().resident_bytes;
+    let whole = Footprint { resident_bytes, ..budget::memory::footprint() };
+    Footprint { fragmented_bytes: whole.fragmented_bytes.min(whole.overhead_bytes()), ..whole }
+}
+
 /// Redis' ratios of fragmentation. Keyspaces share the process's memory, so these count them all.
-pub(super) fn fragmentation_ratio(extra_bytes: u64) -> f64 {
-    1.0 + extra_bytes as f64 / budget::memory::footprint().keyspace_bytes.max(1) as f64
+pub(super) fn fragmentation_ratio(footprint: Footprint, extra_bytes: u64) -> f64 {
+    1.0 + extra_bytes as f64 / footprint.keyspace_bytes.max(1) as f64
 }

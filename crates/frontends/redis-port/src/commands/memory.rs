@@ -2,7 +2,7 @@
 
 use redis_machine::Output;
 
-use super::data_figures::{DataFigures, fragmentation_ratio, percentage};
+use super::data_figures::{DataFigures, footprint, fragmentation_ratio, percentage};
 use crate::session::Session;
 
 /// From this share of a limit on, `MEMORY DOCTOR` mentions it.
@@ -32,7 +32,7 @@ pub(super) async fn run(session: &Session, subcommand: &str, out: &mut Output) {
 }
 
 fn stats(data: &DataFigures, out: &mut Output) {
-    let (footprint, keys) = (budget::memory::footprint(), data.key_count() as u64);
+    let (footprint, keys) = (footprint(), data.key_count() as u64);
     let dataset_bytes = data.used_bytes.saturating_sub(data.code_bytes());
     let active_bytes = footprint.keyspace_bytes + footprint.fragmented_bytes;
     let other_bytes = footprint.overhead_bytes() - footprint.fragmented_bytes;
@@ -55,10 +55,10 @@ fn stats(data: &DataFigures, out: &mut Output) {
     let ratios = [
         ("dataset.percentage", percentage(dataset_bytes, data.used_bytes)),
         ("peak.percentage", percentage(data.used_bytes, data.occupancy.peak_bytes)),
-        ("allocator-fragmentation.ratio", fragmentation_ratio(footprint.fragmented_bytes)),
+        ("allocator-fragmentation.ratio", fragmentation_ratio(footprint, footprint.fragmented_bytes)),
         ("allocator-rss.ratio", 1.0),
-        ("rss-overhead.ratio", fragmentation_ratio(other_bytes)),
-        ("fragmentation", fragmentation_ratio(footprint.overhead_bytes())),
+        ("rss-overhead.ratio", fragmentation_ratio(footprint, other_bytes)),
+        ("fragmentation", fragmentation_ratio(footprint, footprint.overhead_bytes())),
     ];
     let databases = Vec::from_iter(data.keys.iter().enumerate().filter(|(_, (keys, _))| *keys > 0));
     out.map(sizes.len() + UNCOUNTED.len() + ratios.len() + databases.len());

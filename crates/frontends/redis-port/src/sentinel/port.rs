@@ -18,6 +18,11 @@ pub(super) fn endpoints(hub: &Hub) -> Vec<Endpoint> {
     hub.endpoints_of(&format!("{}{SENTINEL_SUFFIX}", hub.name))
 }
 
+/// Where clients reach this member's Sentinel, once it has advertised that.
+pub(crate) fn own_endpoint(hub: &Hub) -> Option<Endpoint> {
+    endpoints(hub).into_iter().find(|endpoint| endpoint.member == hub.member())
+}
+
 /// Refuses the commands that a Sentinel lacks.
 pub(crate) fn admit(spec: &Spec) -> Result {
     is_served(spec).then_some(()).ok_or_else(|| {

@@ -6,6 +6,7 @@ mod placement;
 mod ports;
 mod reshard;
 mod routes;
+mod users;
 
 pub use load::LoadRoutes;
 pub use placement::PlacementRoutes;

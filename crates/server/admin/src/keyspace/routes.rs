@@ -17,7 +17,7 @@ use serving::routes::{
 };
 use types::NodeId;
 
-use super::ports;
+use super::{ports, users};
 use crate::openapi;
 use api_types::fork::{RESTORED_PATH, Restored, SOURCE_PARAMETER};
 use api_types::keyspace::{
@@ -157,11 +157,32 @@ impl KeyspaceRoutes {
                 "a transaction is prepared in keyspace {name:?}: `althing tx list` shows it; let it finish, or use --force"
             )));
         }
+        let keeps_users = json::query(&request, "keep_users").is_some_and(|keep| keep == "true");
+        let catalog = self.keyspaces.current_catalog().await.map_err(refusal)?;
+        let is_redis = catalog.keyspace(name).is_some_and(|keyspace| keyspace.model == redis_store::MODEL);
+        let deletes_users = is_redis && !keeps_users;
+        let mut deleted_users = Vec::new();
+        // The users go first: after an interruption the keyspace still exists, so the request can be repeated.
+        if deletes_users {
+            deleted_users = self.delete_users(&caller, name).await?;
+        }
         self.keyspaces.announce_deletion(name, caller.name()).await;
         self.keyspaces.delete(name).await.map_err(refusal)?;
         caller.audit(format_args!("deleted the keyspace {name}"));
         self.keyspaces.await_ports(name).await;
-        Ok(json::ok(&serde_json::json!({ "deleted": name })))
+        // `ACL SETUSER` worked until the ports closed. If the name is in use again, its users are the new keyspace's.
+        if deletes_users && self.keyspaces.model_of(name).is_none() {
+            deleted_users.extend(self.delete_users(&caller, name).await?);
+        }
+        Ok(json::ok(&serde_json::json!({ "deleted": name, "deleted_users": deleted_users })))
+    }
+
+    async fn delete_users(&self, caller: &Identity, keyspace: &str) -> Result<Vec<String>, ApiError> {
+        let deleted = users::delete_own(&self.host, &self.keyspaces, keyspace).await?;
+        for user in &deleted {
+            caller.audit(format_args!("deleted the user {user:?} of the keyspace {keyspace}"));
+        }
+        Ok(deleted)
     }
 
     /// What follows the collection's path counts as a name, even with slashes in it.

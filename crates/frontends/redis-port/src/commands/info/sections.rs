@@ -1,12 +1,13 @@
 //! The fields of `INFO` that have a value.
 
+use budget::memory::Footprint;
 use redis_machine::table;
 use redis_store::{Feed, unix_ms};
 use types::sync::lock;
 
 use super::Page;
 use crate::client_counts::Counted;
-use crate::commands::data_figures::{fragmentation_ratio, percentage};
+use crate::commands::data_figures::{footprint, fragmentation_ratio, percentage};
 use crate::commands::persistence::{Durability, last_save_time};
 use crate::commands::replication::{Standing, shown_offset};
 use crate::commands::topology::node_id;
@@ -28,7 +29,9 @@ pub(super) fn server(page: &mut Page<'_>) {
     page.add("arch_bits", usize::BITS);
     page.add("process_id", std::process::id());
     page.add("run_id", node_id(hub, hub.member()));
-    page.add("tcp_port", hub.own_endpoint().map_or(0, |own| own.port));
+    let own =
+        if page.session.sentinel.is_some() { sentinel::port::own_endpoint(hub) } else { hub.own_endpoint() };
+    page.add("tcp_port", own.map_or(0, |own| own.port));
     page.add("server_time_usec", now_ms * 1000);
     page.add("uptime_in_seconds", uptime);
     page.add("uptime_in_days", uptime / 86_400);
@@ -65,8 +68,9 @@ pub(super) fn memory(page: &mut Page<'_>) {
     let (data, shards) = (page.data, &page.session.shards);
     let (used, occupancy) = (data.used_bytes, &data.occupancy);
     let dataset = used.saturating_sub(data.code_bytes());
+    let footprint = footprint();
     page.add_size("used_memory", used);
-    page.add_size("used_memory_rss", serving::process::recent().resident_bytes);
+    page.add_size("used_memory_rss", footprint.resident_bytes);
     page.add_size("used_memory_peak", occupancy.peak_bytes);
     page.add("used_memory_peak_perc", format_args!("{:.2}%", percentage(used, occupancy.peak_bytes)));
     page.add("used_memory_overhead", data.code_bytes());
@@ -90,22 +94,21 @@ pub(super) fn memory(page: &mut Page<'_>) {
     let backlog_bytes: u64 = backlogs.map(|span| span.offsets.end - span.offsets.start).sum();
     page.add("mem_replication_backlog", backlog_bytes);
     page.add("mem_total_replication_buffers", backlog_bytes);
-    process_memory(page);
+    process_memory(page, footprint);
 }
 
 /// Keyspaces share the process's memory, so these count them all.
-fn process_memory(page: &mut Page<'_>) {
-    let footprint = budget::memory::footprint();
+fn process_memory(page: &mut Page<'_>, footprint: Footprint) {
     let active_bytes = footprint.keyspace_bytes + footprint.fragmented_bytes;
     let other_bytes = footprint.overhead_bytes() - footprint.fragmented_bytes;
     page.add("allocator_allocated", footprint.keyspace_bytes);
     page.add("allocator_active", active_bytes);
     page.add("allocator_resident", active_bytes);
-    page.add_ratio("allocator_frag_ratio", fragmentation_ratio(footprint.fragmented_bytes));
+    page.add_ratio("allocator_frag_ratio", fragmentation_ratio(footprint, footprint.fragmented_bytes));
     page.add("allocator_frag_bytes", footprint.fragmented_bytes);
-    page.add_ratio("rss_overhead_ratio", fragmentation_ratio(other_bytes));
+    page.add_ratio("rss_overhead_ratio", fragmentation_ratio(footprint, other_bytes));
     page.add("rss_overhead_bytes", other_bytes);
-    page.add_ratio("mem_fragmentation_ratio", fragmentation_ratio(footprint.overhead_bytes()));
+    page.add_ratio("mem_fragmentation_ratio", fragmentation_ratio(footprint, footprint.overhead_bytes()));
     page.add("mem_fragmentation_bytes", footprint.overhead_bytes());
     page.add("active_defrag_running", u8::from(redis_store::defragmentation_counts().is_moving));
     let freeing = redis_store::freeing_counts();
