@@ -4,16 +4,23 @@ use std::path::Path;
 use std::{fs, io};
 
 /// How the types begin whose statics never change. Any other type may hide a lock or an atomic.
-const IMMUTABLE: [&str; 9] = [
+const IMMUTABLE: [&str; 16] = [
+    "[[u8;",
     "[Asset;",
     "[Endpoint;",
     "[Method;",
     "[u8;",
+    "Alphabet ",
     "Endpoint ",
     "HeaderName ",
+    "LazyLock<BTreeMap<&str, Described>>",
+    "LazyLock<BTreeMap<&str, Vec<&Spec>>>",
+    "LazyLock<BTreeSet<&str>>",
     "LazyLock<DescriptorPool>",
     "LazyLock<Reader>",
     "LazyLock<RouteTable<",
+    "LazyLock<Vec<(&str, String)>>",
+    "LazyLock<Vec<[Vec<u8>;",
 ];
 
 /// Describes each shared static in the source at or below `path`, except in tests and in the simulator's hooks.

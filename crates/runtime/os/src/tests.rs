@@ -60,6 +60,19 @@ macro_rules! contract {
             }
 
             #[test]
+            fn a_corked_connection_sends_its_bytes_when_it_closes() {
+                let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+                let mut sender = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+                let (mut receiver, _) = listener.accept().unwrap();
+                system::cork(std::os::fd::AsFd::as_fd(&sender));
+                sender.write_all(b"reply").unwrap();
+                drop(sender);
+                let mut received = Vec::new();
+                receiver.read_to_end(&mut received).unwrap();
+                assert_eq!(received, b"reply");
+            }
+
+            #[test]
             fn an_abstract_address_works_or_is_unsupported() {
                 let name = format!("althing-test-{}-{}", stringify!($system), std::process::id());
                 match system::abstract_address(&name) {
