@@ -46,10 +46,11 @@ fn under_the_name_etcd_it_prints_the_version_that_scripts_look_for() {
 }
 
 #[test]
-fn a_clients_tls_flag_gets_a_warning() {
+fn a_clients_tls_flag_is_refused() {
     let machine = Machine::new();
-    let mut member = serve(machine.etcd(&["--cacert", "ca.pem"]));
-    assert!(member.wait_for_line("--cacert").unwrap().contains("--trusted-ca-file"));
+    let output = machine.etcd(&["--cacert", "ca.pem"]).output().unwrap();
+    assert_eq!(output.status.code(), Some(2));
+    assert!(text(&output.stderr).contains("--trusted-ca-file"), "{}", text(&output.stderr));
 }
 
 #[test]
