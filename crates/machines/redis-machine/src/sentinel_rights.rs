@@ -1,4 +1,4 @@
-//! Whoever may ask Sentinel for the master may hear when the master changes, whatever channels that user has.
+//! A user who may ask Sentinel for the master may also subscribe to its failover events, regardless of that user's channel permissions.
 //!
 //! A keyspace's port carries applications' channels too. So this covers only Sentinel's own channels, and the patterns that can match no
 //! others. The rule is applied again when a log is replayed, so the list of events is stored data.

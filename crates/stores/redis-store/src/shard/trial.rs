@@ -33,6 +33,7 @@ impl Shard {
         let is_current = self.node().is_read_local();
         planted!(ScriptReadsOldState => let is_current = is_current || super::long_script::has_script(request));
         if !is_current {
+            // A failure here is not an answer. The caller logs the request, and reports the error of that proposal.
             self.node().leader()?;
             self.node().read_barrier(BARRIER_TIMEOUT).await.ok()?;
         }
