@@ -1,4 +1,4 @@
-# docker build --file Containerfile --tag althing:0.8.0 .
+# docker build --file Containerfile --tag althing:0.9.0 .
 # This compiles in a container. `cargo xtask package` writes an image without one, and reads the last stage's settings from here.
 # Both stages are Debian 12, so the binary finds the glibc that it was linked against.
 FROM docker.io/library/rust:1.100-bookworm AS build

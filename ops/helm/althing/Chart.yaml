@@ -2,6 +2,6 @@ apiVersion: v2
 name: althing
 description: A replicated store that speaks the protocols of etcd, Redis, memcached, ZooKeeper and Consul
 type: application
-version: 0.8.0
-appVersion: 0.8.0
+version: 0.9.0
+appVersion: 0.9.0
 kubeVersion: ">=1.27.0-0"
