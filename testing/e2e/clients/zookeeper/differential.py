@@ -1,10 +1,12 @@
 """Sends the same requests to ZooKeeper and to Althing, and compares every reply and event.
 
 Times and the servers in /zookeeper/config are masked, and session ids are replaced by their order.
-Zxids are compared as they are, because both servers start empty.
+Both servers start empty, so zxids are compared too. The manual lists one difference: a create of a node that exists, or a delete
+of one that does not, may take no zxid. ZooKeeper's numbers are counted without those.
 Usage: differential.py ZOOKEEPER_HOST SEED COUNT
 """
 
+import bisect
 import collections
 import itertools
 import sys
@@ -17,6 +19,11 @@ from generator import CONNECTIONS, Generator, Request
 REQUESTS_PER_SUBTREE = 150
 CLOSING_ERRORS = (-6, -115)
 NO_AUTH = -102
+NO_NODE = -101
+NODE_EXISTS = -110
+CREATES = (jute.CREATE, jute.CREATE2, jute.CREATE_CONTAINER, jute.CREATE_TTL)
+# The opcodes and errors of the writes that may take no zxid.
+UNLOGGED = {(jute.DELETE, NO_NODE), *((opcode, NODE_EXISTS) for opcode in CREATES)}
 
 
 class Server:
@@ -25,6 +32,18 @@ class Server:
         self.hosts = itertools.cycle(hosts)
         self.sessions = {0: 0}
         self.connections = [self.connect() for _ in range(CONNECTIONS)]
+        # The zxids that only this server has taken, in order.
+        self.extra_zxids: list[int] = []
+
+    def common_zxid(self, own: int) -> int:
+        return own - bisect.bisect_right(self.extra_zxids, own)
+
+    def own_zxid(self, common: int) -> int:
+        own = common
+        for extra in self.extra_zxids:
+            if extra <= own:
+                own += 1
+        return own
 
     def connect(self, session: int = 0, password: bytes = bytes(16), timeout_ms: int = 40_000) -> jute.Connection:
         connection = jute.Connection(next(self.hosts), session, password, timeout_ms)
@@ -46,29 +65,35 @@ class Server:
     def exchange(self, index: int, request: Request) -> dict[str, Any]:
         """The reply, and the events that each connection has got by the time its member has caught up."""
         connection, opcode = self.connections[index], request[0]
+        if opcode in (jute.SET_WATCHES, jute.SET_WATCHES2):
+            last_seen = self.own_zxid(int.from_bytes(request[1][:8], signed=True))
+            request = opcode, last_seen.to_bytes(8, signed=True) + request[1][8:]
         reply = connection.call(*request)
         reader = jute.Reader(reply.body)
         body = None if reply.error else self.body(opcode, reader)
-        outcome = {"xid": reply.xid, "zxid": reply.zxid, "error": reply.error, "body": body, "rest": reader.rest}
+        outcome = {"xid": reply.xid, "zxid": self.common_zxid(reply.zxid), "error": reply.error, "body": body, "rest": reader.rest}
         if opcode == jute.CLOSE_SESSION or reply.error in CLOSING_ERRORS:
             outcome["after"] = connection.receive()
             connection.close()
             self.connections[index] = self.connect(*(() if opcode == jute.CLOSE_SESSION else (connection.session, connection.password)))
-        outcome["events before the reply"] = list(connection.events) if opcode != jute.CLOSE_SESSION else None
+        outcome["events before the reply"] = self.renumbered(connection.events) if opcode != jute.CLOSE_SESSION else None
         outcome["events"] = [self.events(other, is_ordered=opcode != jute.CLOSE_SESSION) for other in self.connections]
         return outcome
 
-    @staticmethod
-    def events(connection: jute.Connection, is_ordered: bool) -> list[tuple[int, str, int]]:
+    def renumbered(self, events: list[tuple[int, str, int]]) -> list[tuple[int, str, int]]:
+        return [(kind, path, self.common_zxid(zxid)) for kind, path, zxid in events]
+
+    def events(self, connection: jute.Connection, is_ordered: bool) -> list[tuple[int, str, int]]:
         """A session's nodes are deleted in no fixed order."""
         connection.call(jute.SYNC, jute.buffer("/"))
-        events, connection.events = connection.events, []
+        events, connection.events = self.renumbered(connection.events), []
         return events if is_ordered else sorted(events)
 
     def stat(self, reader: jute.Reader) -> tuple[Any, ...]:
-        czxid, mzxid, ctime, mtime, version, cversion, aversion, owner, size, *rest = reader.take("qqqqiiiqiiq")
+        czxid, mzxid, ctime, mtime, version, cversion, aversion, owner, size, children, pzxid = reader.take("qqqqiiiqiiq")
         is_config = (czxid, aversion) == (0, -1)
-        return (czxid, mzxid, ctime > 0, mtime > 0, version, cversion, aversion, self.sessions[owner], 0 if is_config else size, *rest)
+        zxids = tuple(map(self.common_zxid, (czxid, mzxid, pzxid)))
+        return (zxids, ctime > 0, mtime > 0, version, cversion, aversion, self.sessions[owner], 0 if is_config else size, children)
 
     def body(self, opcode: int, reader: jute.Reader) -> Any:
         match opcode:
@@ -124,6 +149,9 @@ def main() -> None:
         wanted, got = zookeeper.exchange(index, request), althing.exchange(index, request)
         if request[0] in (jute.SET_WATCHES, jute.SET_WATCHES2):
             drop_unreadable_events(wanted, index, zookeeper, althing)
+        if (request[0], wanted["error"]) in UNLOGGED and wanted["zxid"] == got["zxid"] + 1:
+            zookeeper.extra_zxids.append(zookeeper.own_zxid(wanted["zxid"]))
+            wanted["zxid"] -= 1
         assert wanted == got, f"request {number} of seed {seed} on connection {index}: {request}\nZooKeeper: {wanted}\nAlthing:   {got}"
         zxid = max(zxid, wanted["zxid"])
         errors[wanted["error"]] += 1
