@@ -220,12 +220,17 @@ impl Backend {
         RedisModel::size_option(&self.keyspaces, KEYSPACE, RedisModel::ITEM_BYTES_OPTION)
     }
 
-    pub(crate) async fn summary(&self) -> Result<(Summary, Gauges), Unavailable> {
+    /// The gauges are `None` if their query failed. Clients use `stats` as a health check, so that does not fail the rest.
+    pub(crate) async fn summary(&self) -> Result<(Summary, Option<Gauges>), Unavailable> {
         let link = self.link().await?;
         let summary = link.summary(ClientId::default()).await.map_err(Unavailable::of)?;
-        // A host of the last release does not know this query.
-        let gauges = link.gauges().await.unwrap_or_else(|_| Gauges::estimated_from(&summary));
-        Ok((summary, gauges))
+        match link.gauges(&summary).await {
+            Ok(gauges) => Ok((summary, Some(gauges))),
+            Err(error) => {
+                tracing::warn!(%error, "memcached's stats leave out the cache's limit, which cannot be read");
+                Ok((summary, None))
+            }
+        }
     }
 
     /// Runs a request that only reads. It counts as no use of an item.

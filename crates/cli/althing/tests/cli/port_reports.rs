@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use cluster::wait::PATIENCE;
 
-use crate::process::{Server, converse, free_port, wait_for};
+use crate::process::{Server, converse, free_port, plan, wait_for};
 
 #[test]
 fn each_redis_port_names_its_own_address() {
@@ -73,6 +73,19 @@ fn an_oversized_set_counts_as_no_delete() {
     for line in ["store_too_large 2\r", "delete_hits 0\r", "delete_misses 1\r"] {
         assert!(stats.contains(line), "{line}: {stats}");
     }
+}
+
+#[test]
+fn a_member_without_a_replica_says_that_it_cannot_tell_the_offset() {
+    let cluster = plan(3).with_ports(&["shop"]).unwrap().started().unwrap();
+    cluster.admin().run("keyspace create shop --model redis --replicas 1").unwrap();
+    let is_stale = |member| {
+        let mut redis = cluster.redis("shop", member).ok()?;
+        redis.expect("set k v", "OK").ok()?;
+        Some(redis.info("althing_repl_offset_stale").unwrap() == "1")
+    };
+    let stale = [0, 1, 2].map(|member| wait_for("the keyspace", || is_stale(member)));
+    assert_eq!(stale.iter().filter(|is_stale| **is_stale).count(), 2, "{stale:?}");
 }
 
 fn serving(listener: &str) -> (Server, String) {

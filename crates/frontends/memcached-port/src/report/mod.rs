@@ -16,7 +16,7 @@ pub(crate) async fn lines(
     group: &[u8],
 ) -> Result<Option<Lines>, Unavailable> {
     let (summary, gauges) = backend.summary().await?;
-    let limit_bytes = limit_bytes(&summary, &gauges);
+    let limit_bytes = gauges.map(|gauges| limit_bytes(&summary, &gauges));
     let (title, mut lines) = match group {
         b"" => ("[general]", general(backend, &summary, limit_bytes)),
         b"settings" => ("[settings]", settings(backend, peer, &summary, limit_bytes)),
@@ -49,7 +49,7 @@ fn threads() -> usize {
     tokio::runtime::Handle::current().metrics().num_workers()
 }
 
-fn general(backend: &Backend, summary: &Summary, limit_bytes: u64) -> Lines {
+fn general(backend: &Backend, summary: &Summary, limit_bytes: Option<u64>) -> Lines {
     let (keyspace, process) = (&summary.statistics, serving::process::recent());
     let mut lines = vec![
         ("version", VERSION.to_owned()),
@@ -62,25 +62,25 @@ fn general(backend: &Backend, summary: &Summary, limit_bytes: u64) -> Lines {
         ("pointer_size", usize::BITS.into()),
         ("threads", threads() as u64),
         ("max_connections", process.max_fds),
-        ("limit_maxbytes", limit_bytes),
         ("bytes", keyspace.used_memory),
         ("curr_items", keyspace.keys[0].0 as u64),
         ("evictions", keyspace.counters.evicted),
         ("reclaimed", keyspace.counters.expired),
     ];
-    let numbers = numbers.into_iter().chain(backend.stats.counts());
+    let limit = limit_bytes.map(|bytes| ("limit_maxbytes", bytes));
+    let numbers = numbers.into_iter().chain(limit).chain(backend.stats.counts());
     lines.extend(numbers.map(|(name, number)| (name, number.to_string())));
     lines
 }
 
-fn settings(backend: &Backend, peer: &Peer, summary: &Summary, limit_bytes: u64) -> Lines {
+fn settings(backend: &Backend, peer: &Peer, summary: &Summary, limit_bytes: Option<u64>) -> Lines {
     let flag = |is_on| if is_on { "yes" } else { "no" }.to_owned();
     let needs_login = backend.host.users().on_port(peer).is_enabled();
     // The first item brings a policy that evicts, together with a limit.
     let evicts = summary.settings.text("maxmemory-policy") != "noeviction"
         || summary.settings.number("maxmemory") == 0;
-    vec![
-        ("maxbytes", limit_bytes.to_string()),
+    let mut lines = Vec::from_iter(limit_bytes.map(|bytes| ("maxbytes", bytes.to_string())));
+    lines.extend([
         ("maxconns", serving::process::recent().max_fds.to_string()),
         ("tcpport", backend.advertised_port().unwrap_or(0).to_string()),
         ("evictions", if evicts { "on" } else { "off" }.to_owned()),
@@ -89,5 +89,6 @@ fn settings(backend: &Backend, peer: &Peer, summary: &Summary, limit_bytes: u64)
         ("auth_enabled_sasl", flag(needs_login)),
         ("auth_enabled_ascii", flag(needs_login)),
         ("ssl_enabled", flag(peer.is_secure)),
-    ]
+    ]);
+    lines
 }

@@ -3,7 +3,7 @@
 use budget::memory::Footprint;
 use redis_machine::limits::DATABASES;
 use redis_machine::{Counters, Occupancy};
-use redis_store::{Gauges, RedisModel, Summary};
+use redis_store::{Gauges, RedisModel, RunError, Summary};
 
 use crate::hub::Hub;
 use crate::shards::Shards;
@@ -17,11 +17,19 @@ pub(super) struct DataFigures {
     pub(super) scripts: usize,
     pub(super) libraries: usize,
     pub(super) counters: Counters,
-    pub(super) occupancy: Occupancy,
     /// The shards that did not answer, and are missing from the figures.
     pub(super) silent_shards: usize,
     /// Equal parts of the quota.
     pub(super) quota_bytes: u64,
+    gauges: GaugeTotals,
+    /// Why `gauges` lacks a shard.
+    failure: Option<RunError>,
+}
+
+/// The figures that need the [`Gauges`] of every shard.
+#[derive(Debug, Default)]
+pub(super) struct GaugeTotals {
+    pub(super) occupancy: Occupancy,
     /// The size at which the quota or the members' memory refuses writes, or evicts; 0 if neither does.
     pub(super) limit_bytes: u64,
     /// `maxmemory`, or `limit_bytes` if that applies first; 0 if it is not set.
@@ -36,19 +44,19 @@ impl DataFigures {
         // Programs divide by the limits, so a member that leads no shard gives those of the first.
         for &shard in if own.is_empty() { &[0][..] } else { &own } {
             let link = shards.link(shard);
-            let Ok(summary) = link.summary(hub.own_id()).await else {
-                figures.silent_shards += usize::from(!own.is_empty());
-                continue;
+            let summary = match link.summary(hub.own_id()).await {
+                Ok(summary) => summary,
+                Err(error) => {
+                    figures.silent_shards += usize::from(!own.is_empty());
+                    figures.failure = Some(error);
+                    continue;
+                }
             };
-            // A host of the last release does not know this query.
-            let gauges = link.gauges().await.unwrap_or_else(|_| Gauges::estimated_from(&summary));
-            figures.limit_bytes = figures.limit_bytes.saturating_add(gauges.limit_bytes);
-            if !own.is_empty() {
-                figures.add(&summary, gauges.occupancy);
-            }
+            let counted = (!own.is_empty()).then_some(&summary);
+            figures.add(counted, link.gauges(&summary).await);
         }
         let setting = maxmemory_of(hub, own.len().max(1) as u64, shards.count() as u64);
-        figures.maxmemory_bytes = match figures.limit_bytes {
+        figures.gauges.maxmemory_bytes = match figures.gauges.limit_bytes {
             0 => setting,
             limit => setting.min(limit),
         };
@@ -59,12 +67,28 @@ impl DataFigures {
         self.keys.iter().map(|(keys, _)| keys).sum()
     }
 
-    /// What scripts and functions take.
-    pub(super) fn code_bytes(&self) -> u64 {
-        self.occupancy.script_bytes + self.occupancy.function_bytes
+    /// The totals, or why they are unknown. Clients use `INFO` as a health check, so a reply then leaves them out, and does not fail.
+    pub(super) fn gauges(&self) -> Result<&GaugeTotals, &RunError> {
+        self.failure.as_ref().map_or(Ok(&self.gauges), Err)
     }
 
-    fn add(&mut self, summary: &Summary, shard: Occupancy) {
+    /// Adds a shard's limit, and its data too if it has a summary that is `counted`.
+    pub(super) fn add(&mut self, counted: Option<&Summary>, gauges: Result<Gauges, RunError>) {
+        if let Some(summary) = counted {
+            self.add_summary(summary);
+        }
+        match gauges {
+            Ok(Gauges { occupancy, limit_bytes }) => {
+                self.gauges.limit_bytes = self.gauges.limit_bytes.saturating_add(limit_bytes);
+                if let Some(summary) = counted {
+                    self.gauges.add_occupancy(occupancy, summary.statistics.used_memory);
+                }
+            }
+            Err(error) => self.failure = Some(error),
+        }
+    }
+
+    fn add_summary(&mut self, summary: &Summary) {
         let statistics = &summary.statistics;
         for (total, (keys, expiring)) in self.keys.iter_mut().zip(statistics.keys) {
             *total = (total.0 + keys, total.1 + expiring);
@@ -77,9 +101,19 @@ impl DataFigures {
         // Every shard has all libraries and all subscriptions, and those scripts that were loaded.
         self.scripts = self.scripts.max(statistics.scripts);
         self.libraries = statistics.libraries;
+    }
+}
+
+impl GaugeTotals {
+    /// What scripts and functions take.
+    pub(super) fn code_bytes(&self) -> u64 {
+        self.occupancy.script_bytes + self.occupancy.function_bytes
+    }
+
+    fn add_occupancy(&mut self, shard: Occupancy, used_bytes: u64) {
         let before = self.occupancy;
         self.occupancy = Occupancy {
-            peak_bytes: before.peak_bytes + shard.peak_bytes.max(statistics.used_memory),
+            peak_bytes: before.peak_bytes + shard.peak_bytes.max(used_bytes),
             script_bytes: before.script_bytes + shard.script_bytes,
             function_bytes: before.function_bytes + shard.function_bytes,
             watched_keys: before.watched_keys + shard.watched_keys,

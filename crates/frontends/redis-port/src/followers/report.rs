@@ -92,6 +92,8 @@ impl Report {
                 silence: progress.heard.elapsed(),
             }
         };
+        // Only a shard's replicas hold its stream, so another member cannot tell whether there is one.
+        let lacks_replica = led.iter().any(|shard| shards.link(*shard).local().is_none());
         Report {
             id: followed
                 .first()
@@ -100,7 +102,7 @@ impl Report {
             has_backlog: !followed.is_empty(),
             start: followed.iter().map(|it| it.span.offsets.start).sum(),
             end: followed.iter().map(|it| it.span.offsets.end).sum(),
-            is_stale: all.iter().any(|it| !it.is_current),
+            is_stale: lacks_replica || all.iter().any(|it| !it.is_current),
             followers: attached.iter().map(|it| describe(it)).collect(),
         }
     }

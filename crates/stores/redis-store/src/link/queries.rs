@@ -8,8 +8,9 @@ use keyspaces::{GroupId, Keyspaces};
 use redis_machine::fallback::Record;
 use redis_machine::reshard::{Report, SlotSet, Step};
 use redis_machine::{Commands, Occupancy, Request};
-use rpc::{Codec, Declined, Method};
+use rpc::{CallError, Cause, Codec, Declined, Method};
 use service_kit::Host;
+use state_machine::Feature;
 use types::Wire;
 
 use super::Link;
@@ -22,6 +23,9 @@ const COUNT_SUBSCRIBERS: Method<CountSubscribers, Bytes> =
 const FALLBACK_RECORD: Method<GroupId, Record> =
     Method::new("redis.fallback_record", Codec::WIRE, Codec::WIRE);
 const GAUGES: Method<GroupId, Gauges> = Method::new("redis.gauges", Codec::WIRE, Codec::WIRE);
+
+/// A feature of the release that added [`GAUGES`]. Once the cluster has it, every member knows that query.
+const RELEASED_WITH_GAUGES: Feature = Feature::CatalogPorts;
 
 /// What `INFO` and memcached's `stats` need beyond a [`Summary`], whose encoding the last release must decode.
 #[derive(Clone, Copy, Debug)]
@@ -63,9 +67,19 @@ pub(crate) fn serve_queries(host: &Host, keyspaces: &Keyspaces) {
 }
 
 impl Gauges {
-    /// For a shard whose host has answered no [`Link::gauges`].
-    pub fn estimated_from(summary: &Summary) -> Gauges {
-        Gauges { occupancy: Occupancy::default(), limit_bytes: summary.quota_bytes }
+    /// A host's answer, or an estimate from the shard's quota if the host runs the last release.
+    fn from_answer(
+        answer: Result<Gauges, CallError>,
+        is_upgraded: bool,
+        quota_bytes: u64,
+    ) -> Result<Gauges, RunError> {
+        match answer {
+            // The host has no handler. In an upgraded cluster, that means that it is starting or stopping.
+            Err(CallError::NotSent(Cause::Declined)) if !is_upgraded => {
+                Ok(Gauges { occupancy: Occupancy::default(), limit_bytes: quota_bytes })
+            }
+            answer => answer.map_err(unavailable),
+        }
     }
 
     async fn of(shard: &Shard) -> Gauges {
@@ -97,7 +111,9 @@ impl Link {
         Box::pin(async move {
             match self.replica().await? {
                 Replica::Local(shard) => query.run(&shard).await,
-                Replica::Remote(remote) => remote.query(&COUNT_SUBSCRIBERS, &query).await,
+                Replica::Remote(remote) => {
+                    remote.query(&COUNT_SUBSCRIBERS, &query).await.map_err(unavailable)
+                }
             }
         })
     }
@@ -119,15 +135,19 @@ impl Link {
         })
     }
 
-    /// As one replica has applied them.
+    /// As one replica has applied them. For a host of the last release, they are estimated from the shard's `summary`.
     ///
     /// # Errors
-    /// No replica answers, or its host runs the last release.
-    pub fn gauges(&self) -> BoxFuture<'_, Result<Gauges, RunError>> {
+    /// No replica answers.
+    pub fn gauges(&self, summary: &Summary) -> BoxFuture<'_, Result<Gauges, RunError>> {
+        let quota_bytes = summary.quota_bytes;
         Box::pin(async move {
             match self.replica().await? {
                 Replica::Local(shard) => Ok(Gauges::of(&shard).await),
-                Replica::Remote(remote) => remote.query(&GAUGES, &self.group).await,
+                Replica::Remote(remote) => {
+                    let answer = remote.query(&GAUGES, &self.group).await;
+                    Gauges::from_answer(answer, self.keyspaces.has(RELEASED_WITH_GAUGES), quota_bytes)
+                }
             }
         })
     }
@@ -140,8 +160,37 @@ impl Link {
         Box::pin(async move {
             match self.replica().await? {
                 Replica::Local(shard) => Ok(shard.inspect(|state| state.fallback().clone()).await),
-                Replica::Remote(remote) => remote.query(&FALLBACK_RECORD, &self.group).await.map(Arc::new),
+                Replica::Remote(remote) => {
+                    remote.query(&FALLBACK_RECORD, &self.group).await.map(Arc::new).map_err(unavailable)
+                }
             }
         })
+    }
+}
+
+/// A query only reads, so even one whose outcome is unknown has had no effect.
+fn unavailable(error: CallError) -> RunError {
+    RunError::Unavailable(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gauges_are_estimated_only_for_a_host_of_the_last_release() {
+        let no_handler = CallError::NotSent(Cause::Declined);
+        assert_eq!(Gauges::from_answer(Err(no_handler.clone()), false, 7).unwrap().limit_bytes, 7);
+
+        for (error, is_upgraded) in [
+            (no_handler, true),
+            (CallError::NotSent(Cause::DeclinedBecause(Declined::new("it has no replica"))), false),
+            (CallError::NotSent(Cause::Disconnected), false),
+            (CallError::Unknown(Cause::TimedOut), false),
+            (CallError::Unknown(Cause::Malformed), false),
+        ] {
+            let failure = Gauges::from_answer(Err(error.clone()), is_upgraded, 7).unwrap_err();
+            assert_eq!(failure.to_string(), error.to_string());
+        }
     }
 }

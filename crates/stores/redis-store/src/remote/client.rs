@@ -160,9 +160,8 @@ impl Remote {
     }
 
     /// Calls a method that only reads. A failure leaves the session open.
-    pub(crate) async fn query<Q, R>(&self, method: &Method<Q, R>, query: &Q) -> Result<R, RunError> {
-        let answer = self.rpc.call(self.member, method, query, POLL_TIMEOUT).await;
-        answer.map_err(|error| RunError::Unavailable(error.to_string()))
+    pub(crate) async fn query<Q, R>(&self, method: &Method<Q, R>, query: &Q) -> Result<R, rpc::CallError> {
+        self.rpc.call(self.member, method, query, POLL_TIMEOUT).await
     }
 
     /// Returns the slots that the export covers, and the number of its download.

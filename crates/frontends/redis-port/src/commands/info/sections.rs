@@ -7,7 +7,7 @@ use types::sync::lock;
 
 use super::Page;
 use crate::client_counts::Counted;
-use crate::commands::data_figures::{footprint, fragmentation_ratio, percentage};
+use crate::commands::data_figures::{GaugeTotals, footprint, fragmentation_ratio, percentage};
 use crate::commands::persistence::{Durability, last_save_time};
 use crate::commands::replication::{Standing, shown_offset};
 use crate::commands::topology::node_id;
@@ -55,8 +55,10 @@ pub(super) fn clients(page: &mut Page<'_>) {
     page.add("pubsub_clients", counts.of(Counted::Subscribed));
     page.add("watching_clients", counts.of(Counted::Watching));
     page.add("clients_in_timeout_table", counts.of(Counted::BlockedWithTimeout));
-    page.add("total_watched_keys", page.data.occupancy.watched_keys);
-    page.add("total_blocking_keys", page.data.occupancy.blocking_keys);
+    if let Ok(GaugeTotals { occupancy, .. }) = page.data.gauges() {
+        page.add("total_watched_keys", occupancy.watched_keys);
+        page.add("total_blocking_keys", occupancy.blocking_keys);
+    }
     let now = tokio::time::Instant::now();
     let pause = hub.pause.borrow().filter(|pause| pause.until > now);
     page.add("paused_reason", pause.map_or("none", |_| "client_pause"));
@@ -66,25 +68,15 @@ pub(super) fn clients(page: &mut Page<'_>) {
 
 pub(super) fn memory(page: &mut Page<'_>) {
     let (data, shards) = (page.data, &page.session.shards);
-    let (used, occupancy) = (data.used_bytes, &data.occupancy);
-    let dataset = used.saturating_sub(data.code_bytes());
     let footprint = footprint();
-    page.add_size("used_memory", used);
+    page.add_size("used_memory", data.used_bytes);
     page.add_size("used_memory_rss", footprint.resident_bytes);
-    page.add_size("used_memory_peak", occupancy.peak_bytes);
-    page.add("used_memory_peak_perc", format_args!("{:.2}%", percentage(used, occupancy.peak_bytes)));
-    page.add("used_memory_overhead", data.code_bytes());
-    page.add("used_memory_dataset", dataset);
-    page.add("used_memory_dataset_perc", format_args!("{:.2}%", percentage(dataset, used)));
-    // Dashboards compare `used_memory` with one of these two.
-    page.add_size("total_system_memory", data.limit_bytes);
-    page.add_size("maxmemory", data.maxmemory_bytes);
+    match data.gauges() {
+        Ok(gauges) => gauged_memory(page, gauges),
+        Err(error) => page.add("althing_shard_error", error.to_string().replace(char::is_control, " ")),
+    }
     page.add("maxmemory_policy", page.hub.settings().text("maxmemory-policy"));
-    page.add("used_memory_scripts_eval", occupancy.script_bytes);
-    page.add("used_memory_functions", occupancy.function_bytes);
-    page.add_size("used_memory_scripts", data.code_bytes());
     page.add("number_of_cached_scripts", data.scripts);
-    page.add("number_of_functions", occupancy.functions);
     page.add("number_of_libraries", data.libraries);
     page.add("althing_shards_not_counted", data.silent_shards);
     page.add_size("althing_quota", data.quota_bytes);
@@ -95,6 +87,23 @@ pub(super) fn memory(page: &mut Page<'_>) {
     page.add("mem_replication_backlog", backlog_bytes);
     page.add("mem_total_replication_buffers", backlog_bytes);
     process_memory(page, footprint);
+}
+
+fn gauged_memory(page: &mut Page<'_>, gauges: &GaugeTotals) {
+    let (used, occupancy) = (page.data.used_bytes, &gauges.occupancy);
+    let dataset = used.saturating_sub(gauges.code_bytes());
+    page.add_size("used_memory_peak", occupancy.peak_bytes);
+    page.add("used_memory_peak_perc", format_args!("{:.2}%", percentage(used, occupancy.peak_bytes)));
+    page.add("used_memory_overhead", gauges.code_bytes());
+    page.add("used_memory_dataset", dataset);
+    page.add("used_memory_dataset_perc", format_args!("{:.2}%", percentage(dataset, used)));
+    page.add("used_memory_scripts_eval", occupancy.script_bytes);
+    page.add("used_memory_functions", occupancy.function_bytes);
+    page.add_size("used_memory_scripts", gauges.code_bytes());
+    page.add("number_of_functions", occupancy.functions);
+    // Dashboards compare `used_memory` with one of these two.
+    page.add_size("total_system_memory", gauges.limit_bytes);
+    page.add_size("maxmemory", gauges.maxmemory_bytes);
 }
 
 /// Keyspaces share the process's memory, so these count them all.
@@ -138,16 +147,18 @@ pub(super) fn stats(page: &mut Page<'_>) {
     page.add("sync_partial_ok", hub.followers.resumptions.get());
     page.add("sync_partial_err", hub.followers.failed_resumptions.get());
     page.add("expired_keys", data.counters.expired);
-    page.add("expired_subkeys", data.occupancy.expired_fields);
-    page.add("expired_fields", data.occupancy.expired_fields);
     page.add("evicted_keys", data.counters.evicted);
-    page.add("evicted_scripts", data.occupancy.evicted_scripts);
     page.add("active_defrag_hits", redis_store::defragmentation_counts().moved);
     page.add("keyspace_hits", statistics.hits.get());
     page.add("keyspace_misses", statistics.misses.get());
-    page.add("pubsub_channels", data.occupancy.channels);
-    page.add("pubsub_patterns", data.occupancy.patterns);
-    page.add("pubsubshard_channels", data.occupancy.shard_channels);
+    if let Ok(GaugeTotals { occupancy, .. }) = data.gauges() {
+        page.add("expired_subkeys", occupancy.expired_fields);
+        page.add("expired_fields", occupancy.expired_fields);
+        page.add("evicted_scripts", occupancy.evicted_scripts);
+        page.add("pubsub_channels", occupancy.channels);
+        page.add("pubsub_patterns", occupancy.patterns);
+        page.add("pubsubshard_channels", occupancy.shard_channels);
+    }
     page.add("total_error_replies", commands.error_replies());
     page.add("client_output_buffer_limit_disconnections", hub.client_counts.too_slow.get());
     let denials = &statistics.commands.denials;
