@@ -40,9 +40,9 @@ pub(crate) fn delete_keyspace() -> Operation {
     Operation::new("keyspaces", "deleteKeyspace", "Delete a keyspace and all its data; needs the role root")
         .path("name", Schema::literal(r#"{"type": "string", "pattern": "^[a-z][a-z0-9_-]{0,62}$"}"#, &[]), "")
         .query("force", Schema::literal(r#"{"type": "boolean", "default": false}"#, &[]), "Delete it even if transactions are prepared in it.")
-        .query("keep_users", Schema::literal(r#"{"type": "boolean", "default": false}"#, &[]), "Keep the users of a Redis keyspace, for a keyspace that takes its place.")
+        .query("keep_users", Schema::literal(r#"{"type": "boolean", "default": false}"#, &[]), "Keep its grants and a Redis keyspace's users, for a keyspace that takes its place.")
         .error(409, "A transaction is prepared in it.")
-        .response(200, "It is deleted.", Schema::literal(r#"{"type": "object", "required": ["deleted"], "properties": {"deleted": {"type": "string"}, "deleted_users": {"type": "array", "items": {"type": "string"}}}}"#, &[]))
+        .response(200, "It is deleted.", Schema::literal(r#"{"type": "object", "required": ["deleted"], "properties": {"deleted": {"type": "string"}, "deleted_users": {"type": "array", "items": {"type": "string"}}, "revoked_from_roles": {"type": "array", "items": {"type": "string"}}}}"#, &[]))
 }
 
 /// `GET /althing/v1/keyspaces/{name}/reshard`.

@@ -8,6 +8,8 @@ use serving::health::{Condition, Report};
 use serving::prometheus::{Collector, Text};
 use types::sync::lock;
 
+use crate::keyspace::opened_keyspace;
+
 /// How many roles a condition names.
 const ROLES_SHOWN: usize = 5;
 
@@ -39,7 +41,7 @@ impl PermissionReview {
         });
         let is_deleted = |name: &str| name != DEFAULT && others.iter().all(|other| other != name);
         dangling
-            .retain(|(_, grants)| grants.iter().any(|grant| grant.scope.keyspace().is_some_and(is_deleted)));
+            .retain(|(_, grants)| grants.iter().any(|grant| opened_keyspace(grant).is_some_and(is_deleted)));
         let mut conditions = Vec::new();
         if !unscoped.is_empty() && !others.is_empty() {
             conditions.push(Condition::warning(
@@ -52,7 +54,7 @@ impl PermissionReview {
             conditions.push(Condition::warning(
                 "permissions_for_missing_keyspace",
                 format!("these roles have permissions for a deleted keyspace, which would hold in a new one of its name: {}", names(&dangling)),
-                "revoke them; `althing role get ROLE` lists them",
+                "`althing role get ROLE` lists them, and `althing keyspace delete NAME` revokes those of a deleted keyspace",
             ).for_root("some roles have permissions for a deleted keyspace, which would hold in a new one of its name"));
         }
         Ok(conditions)

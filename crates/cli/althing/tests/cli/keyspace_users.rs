@@ -38,16 +38,68 @@ fn redis_users_outlast_a_replacement_but_not_a_deletion() {
     althing("snapshot save backup");
     althing("snapshot restore backup --keyspace shop --replace");
     until_served("ann old", "SET k v");
+    assert!(althing("role get clerks").contains("shop"));
 
     let deleted = althing("keyspace delete shop --yes");
-    assert!(deleted.contains("and its users ann@shop\n") && deleted.contains("shop: clerks\n"), "{deleted}");
+    assert!(deleted.contains("and its users ann@shop\n") && deleted.contains("roles: clerks\n"), "{deleted}");
     let (users, roles) = (althing("user list"), althing("role list"));
     assert!(users.contains("bob@shop") && users.contains("eve@workshop"), "{users}");
     assert!(!users.contains("ann@shop") && !roles.contains("ann@shop"), "{users}{roles}");
 
     let created = althing(create);
-    assert!(created.contains("rights in keyspace shop: clerks\n"), "{created}");
+    assert!(!created.contains("clerks"), "{created}");
     until_served("root secret", "SET k new");
     let refused = redis("ann old", "GET k");
     assert!(refused.starts_with("-WRONGPASS") && !refused.contains("\r\nnew"), "{refused}");
+}
+
+#[test]
+fn a_role_has_no_rights_in_a_later_keyspace_of_the_same_name() {
+    let server = Server::start();
+    let words = |line: &'static str| Vec::from_iter(line.split(' '));
+    let althing = |line| server.client(&words(line));
+    let refusal = |line| server.client_failure(&words(line));
+    for line in [
+        "keyspace create shop --model etcd",
+        "keyspace create shop2 --model etcd",
+        "role add clerks",
+        "role grant-permission clerks readwrite k --keyspace shop",
+        "role grant-permission clerks read p --prefix --keyspace shop",
+        "role grant-permission clerks readwrite k --keyspace shop2",
+        "role grant-permission clerks readwrite k --keyspace default",
+        "user add bob:password",
+        "user grant-role bob clerks",
+        "user add root:secret",
+        "auth enable",
+        "--user=bob:password put k v --keyspace shop",
+    ] {
+        althing(line);
+    }
+
+    let deleted = althing("--user=root:secret keyspace delete shop --yes");
+    assert!(refusal("--user=root:secret keyspace delete shop --yes").contains("does not exist"));
+    assert!(refusal("--user=root:secret keyspace delete default --yes").contains("cannot be deleted"));
+    althing("--user=root:secret keyspace create shop --model etcd");
+
+    assert!(refusal("--user=bob:password get k --keyspace shop").contains("permission denied"));
+    assert!(refusal("--user=bob:password get p1 --keyspace shop").contains("permission denied"));
+    althing("--user=bob:password put k v --keyspace shop2");
+    althing("--user=bob:password put k v");
+    assert!(deleted.ends_with("from these roles: clerks\n"), "{deleted}");
+}
+
+#[test]
+fn a_repeated_deletion_revokes_the_grants_that_were_left_behind() {
+    let cluster = process::plan(1).started().unwrap();
+    let althing = |line| cluster.admin().run(line).unwrap();
+    althing("keyspace create shop --model etcd");
+    althing("role add clerks");
+    althing("role grant-permission clerks read k --keyspace shop");
+    let request = "DELETE /althing/v1/keyspaces/shop?keep_users=true HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
+    let response = converse(&cluster.endpoints(), request);
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+    assert!(althing("role get clerks").contains("shop"));
+
+    assert!(althing("keyspace delete shop --yes").contains("from these roles: clerks"));
+    assert!(!althing("role get clerks").contains("shop"));
 }

@@ -300,15 +300,23 @@ async fn delete(client: &Client, name: &str, is_confirmed: bool, is_forced: bool
     let path = format!("{PATH}/{name}{}", if is_forced { "?force=true" } else { "" });
     let answer: serde_json::Value = patient.api_send(Method::DELETE, &path, &()).await.map_err(failure)?;
     restore::warn_of_cut_off(client, name).await;
+    // A member of the last release revokes nothing.
     let lead = format!("these roles keep their rights, which will hold in a new keyspace {name}");
     roles::warn_of_grants(client, name, &lead).await;
     if client.json {
         return output::json(&answer);
     }
-    let users = answer["deleted_users"].as_array().into_iter().flatten();
-    match Vec::from_iter(users.filter_map(serde_json::Value::as_str)).join(", ").as_str() {
-        "" => output::line(format_args!("deleted keyspace {name}")),
-        users => output::line(format_args!("deleted keyspace {name} and its users {}", users.escape_debug())),
+    let names = |field: &str| {
+        let all = answer[field].as_array().into_iter().flatten();
+        Vec::from_iter(all.filter_map(serde_json::Value::as_str)).join(", ").escape_debug().to_string()
+    };
+    match names("deleted_users").as_str() {
+        "" => output::line(format_args!("deleted keyspace {name}"))?,
+        users => output::line(format_args!("deleted keyspace {name} and its users {users}"))?,
+    }
+    match names("revoked_from_roles").as_str() {
+        "" => Ok(()),
+        roles => output::line(format_args!("revoked the rights in it from these roles: {roles}")),
     }
 }
 

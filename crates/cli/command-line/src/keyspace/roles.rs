@@ -1,4 +1,4 @@
-//! Names the roles with rights in a keyspace. A grant names its keyspace, so it also holds in a later keyspace of that name.
+//! Names the roles with rights in a keyspace. A grant that the last release has left behind holds in a later keyspace of that name.
 
 use client::Client;
 use client::proto::pb;

@@ -1,5 +1,6 @@
 //! The JSON API behind `althing keyspace` and `althing members drain`.
 
+mod grants;
 mod load;
 mod moves;
 mod placement;
@@ -8,6 +9,7 @@ mod reshard;
 mod routes;
 mod users;
 
+pub(crate) use grants::opened_keyspace;
 pub use load::LoadRoutes;
 pub use placement::PlacementRoutes;
 pub(crate) use placement::describe as describe_placement;

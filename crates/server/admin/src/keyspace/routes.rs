@@ -1,5 +1,6 @@
 //! Serves `/althing/v1/keyspaces`. Any user may read; changes need role `root`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use consensus_dispatch::ProtocolNumber;
@@ -7,7 +8,7 @@ use etcd_machine::Need;
 use http::{Method, Request, StatusCode};
 use keyspaces::ports::{SENTINEL_SUFFIX, is_port_option};
 use keyspaces::{
-    Catalog, CatalogError, DEFAULT, ETCD, GroupId, Keyspace, KeyspaceError, Keyspaces, Spec, Update,
+    Catalog, CatalogError, DEFAULT, ETCD, GroupId, Keyspace, KeyspaceError, Keyspaces, SYSTEM, Spec, Update,
 };
 use node::MemberInfo;
 use service_kit::{ApiError, Host, Identity, Route, json};
@@ -17,7 +18,7 @@ use serving::routes::{
 };
 use types::NodeId;
 
-use super::{ports, users};
+use super::{grants, ports, users};
 use crate::openapi;
 use api_types::fork::{RESTORED_PATH, Restored, SOURCE_PARAMETER};
 use api_types::keyspace::{
@@ -126,7 +127,7 @@ impl KeyspaceRoutes {
         let resume = resume.map_err(|_| ApiError::invalid("resume must be true or false"))?;
         let restored = Restored { has_system: true, is_resumed: resume, ..Restored::default() };
         self.keyspaces.finish_restore(&restored).await.map_err(refusal)?;
-        Ok(json::ok(&self.show(keyspaces::SYSTEM).await?))
+        Ok(json::ok(&self.show(SYSTEM).await?))
     }
 
     async fn record_restore(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
@@ -159,30 +160,45 @@ impl KeyspaceRoutes {
         }
         let keeps_users = json::query(&request, "keep_users").is_some_and(|keep| keep == "true");
         let catalog = self.keyspaces.current_catalog().await.map_err(refusal)?;
-        let is_redis = catalog.keyspace(name).is_some_and(|keyspace| keyspace.model == redis_store::MODEL);
-        let deletes_users = is_redis && !keeps_users;
-        let mut deleted_users = Vec::new();
-        // The users go first: after an interruption the keyspace still exists, so the request can be repeated.
-        if deletes_users {
-            deleted_users = self.delete_users(&caller, name).await?;
+        let found = catalog.keyspace(name);
+        let is_redis = found.is_some_and(|keyspace| keyspace.model == redis_store::MODEL);
+        // The deletion of these two is refused below, and must change nothing.
+        let removes_access = !keeps_users && name != DEFAULT && name != SYSTEM;
+        let mut removed = RemovedAccess::default();
+        // Access goes first, so that no interruption leaves it to a later keyspace.
+        if removes_access {
+            self.remove_access(&caller, name, is_redis, &mut removed).await?;
+        }
+        // The keyspace is gone, and had left grants behind, as it does in the last release. This request has finished its deletion.
+        if found.is_none() && !removed.roles.is_empty() {
+            return Ok(json::ok(&removed.answer(name)));
         }
         self.keyspaces.announce_deletion(name, caller.name()).await;
         self.keyspaces.delete(name).await.map_err(refusal)?;
         caller.audit(format_args!("deleted the keyspace {name}"));
         self.keyspaces.await_ports(name).await;
-        // `ACL SETUSER` worked until the ports closed. If the name is in use again, its users are the new keyspace's.
-        if deletes_users && self.keyspaces.model_of(name).is_none() {
-            deleted_users.extend(self.delete_users(&caller, name).await?);
+        // Grants and `ACL SETUSER` worked until now. If the name is in use again, its users and grants are the new keyspace's.
+        if removes_access && self.keyspaces.model_of(name).is_none() {
+            self.remove_access(&caller, name, is_redis, &mut removed).await?;
         }
-        Ok(json::ok(&serde_json::json!({ "deleted": name, "deleted_users": deleted_users })))
+        Ok(json::ok(&removed.answer(name)))
     }
 
-    async fn delete_users(&self, caller: &Identity, keyspace: &str) -> Result<Vec<String>, ApiError> {
-        let deleted = users::delete_own(&self.host, &self.keyspaces, keyspace).await?;
-        for user in &deleted {
-            caller.audit(format_args!("deleted the user {user:?} of the keyspace {keyspace}"));
+    async fn remove_access(
+        &self,
+        caller: &Identity,
+        keyspace: &str,
+        is_redis: bool,
+        removed: &mut RemovedAccess,
+    ) -> Result<(), ApiError> {
+        if is_redis {
+            for user in users::delete_own(&self.host, &self.keyspaces, keyspace).await? {
+                caller.audit(format_args!("deleted the user {user:?} of the keyspace {keyspace}"));
+                removed.users.push(user);
+            }
         }
-        Ok(deleted)
+        removed.roles.extend(grants::revoke_all(&self.host, &self.keyspaces, caller, keyspace).await?);
+        Ok(())
     }
 
     /// What follows the collection's path counts as a name, even with slashes in it.
@@ -323,6 +339,20 @@ impl KeyspaceRoutes {
 
     fn member(&self, id: NodeId) -> MemberName {
         super::placement::member_name(id, &self.host.members())
+    }
+}
+
+/// What has gone with a keyspace.
+#[derive(Default)]
+struct RemovedAccess {
+    users: Vec<String>,
+    /// The roles that have lost their rights in it.
+    roles: BTreeSet<String>,
+}
+
+impl RemovedAccess {
+    fn answer(&self, keyspace: &str) -> serde_json::Value {
+        serde_json::json!({ "deleted": keyspace, "deleted_users": self.users, "revoked_from_roles": self.roles })
     }
 }
 
