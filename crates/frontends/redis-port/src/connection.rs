@@ -25,7 +25,7 @@ use crate::oversized::Oversized;
 use crate::parser::{Limits, Parser};
 use crate::pipeline::{Pipeline, may_write};
 use crate::session::{Blocked, ReplyMode, Session};
-use crate::{departure, dispatch, lookahead, moves, recording, redirect, unsent_pop};
+use crate::{departure, dispatch, lookahead, moves, pop_in_doubt, recording, redirect, unsent_pop};
 
 /// Clients send a whole pipeline before they read, so replies may pile up this far. Beyond it no more commands are run.
 const REPLY_BACKLOG_MAX: usize = 256 << 20;
@@ -360,18 +360,25 @@ impl<'a> Connection<'a> {
     async fn unless_abandoned(&mut self, shard: usize, answer: Option<Answer<'_>>) -> Result<(), Gone> {
         let watch = self.driver.watch(bytes_each(&self.session), can_be_abandoned(&self.session));
         let (shards, session) = (self.session.shards.clone(), &mut self.session);
-        // A pop that is dropped while it is in the log loses its element. One that runs to its end can put it back.
+        // A pop stays in a queue, since it can be put back.
         let is_pop = matches!(&session.pipeline.steps[..], [only] if unsent_pop::is_pop(only.spec));
         let link = shards.link(shard);
         let delay = || Delay::of(link.leader().is_none(), !is_pop && link.is_congested());
+        // Only the answer tells what a pop at another member's replica has taken. Without a leader, it is dropped before it is in the log.
+        let must_finish = is_pop && link.leader().is_some() && !pop_in_doubt::can_be_watched(session, shard);
+        planted!(PopInDoubtIsLost => let must_finish = false);
         let result = {
-            let run = pin!(async {
+            let mut run = pin!(async {
                 match answer {
                     Some(answer) => Box::pin(finish_merged(session, answer)).await,
                     None => flush(session).await,
                 }
             });
-            watch.run(run, delay).await
+            let result = watch.run(run.as_mut(), delay).await;
+            if must_finish && result == Err(ClientLeft::WhileWaiting) {
+                run.await;
+            }
+            result
         };
         result.map_err(|left| self.abandon_in_doubt(left))
     }

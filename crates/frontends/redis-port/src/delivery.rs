@@ -17,7 +17,7 @@ use crate::pipeline::Step;
 use crate::recording::{self, record_batch, record_wait};
 use crate::session::{Blocked, Session, WaitPlace, Watches};
 use crate::unsent_pop::{self, UnsentPop};
-use crate::{commands, invalidations, local_reads, lookahead, moves, sentinel};
+use crate::{commands, invalidations, local_reads, lookahead, moves, pop_in_doubt, sentinel};
 
 /// Longer timeouts are the same as none.
 const TIMEOUT_MS_MAX: u64 = 100 * 365 * 24 * 3_600_000;
@@ -57,11 +57,20 @@ pub(crate) async fn flush(session: &mut Session) {
     let shard = session.pipeline.shard.unwrap_or(0);
     let mode = session.pipeline.mode();
     let mut span = recording::span_of_batch(&session.pipeline.steps);
+    let pipeline = &session.pipeline;
+    let has_pop = pipeline.is_sealed && pipeline.steps.iter().any(|step| unsent_pop::is_pop(step.spec));
+    if has_pop {
+        let is_muted = pipeline.steps.iter().any(|step| step.is_muted && unsent_pop::is_pop(step.spec));
+        pop_in_doubt::begin(session, shard, is_muted);
+    }
     let mut commands = std::mem::take(&mut session.pipeline.commands);
     let result = span.scope(pin!(run(session, shard, &mut commands, mode))).await;
     session.pipeline.commands = commands;
     match result {
         Ok((shard, mut outcome)) => {
+            if has_pop {
+                pop_in_doubt::end(session, shard);
+            }
             if session.pipeline.is_sealed {
                 Box::pin(finish_last_step(session, shard, &mut outcome)).await;
             }
@@ -414,7 +423,7 @@ async fn requeue(session: &mut Session, replacement: Option<Commands>) {
     let is_closing = session.is_closing || session.client.is_closed();
     let Some(mut blocked) = session.blocked.take_if(|_| !is_closing) else { return };
     blocked.command = replacement.unwrap_or(blocked.command);
-    match moves::run_blocked(session, &mut blocked.command).await {
+    match moves::run_blocked(session, &mut blocked).await {
         Ok(None) => {
             reached!("a blocked command waits in its connection for a slot that moves");
             session.blocked = Some(Blocked { place: blocked.place.deferred(), ..blocked });

@@ -24,7 +24,7 @@ use crate::meter::Ending;
 use crate::recording::record_wait;
 use crate::replacement::REPLACED;
 use crate::session::{Blocked, Session};
-use crate::unsent_pop;
+use crate::{pop_in_doubt, unsent_pop};
 
 /// Between two attempts to propose.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -125,7 +125,8 @@ pub(crate) async fn end_wait_in_replaced(session: &mut Session) {
 
 /// Answers a command that waits at a port that is about to close, as if its time were up.
 ///
-/// A command without a timeout never gets that answer, and its caller may not expect it. Its connection ends instead.
+/// A command without a timeout gets a closed connection instead, as in a shutdown of Redis. Programs such as `_, job = r.blpop(key)` fail on
+/// a null, while ioredis and redis-py send the command again after a close. RQ, Sidekiq, BullMQ and Celery set a timeout.
 pub(crate) async fn end_wait_for_stop(session: &mut Session) {
     let Some(Blocked { deadline, is_muted, .. }) = session.blocked else { return };
     planted!(StopDropsServedJobs => let deadline = deadline.filter(|_| false));
@@ -157,12 +158,18 @@ pub(crate) async fn forget(session: &mut Session) {
         }
     }
     // A wait that could not be withdrawn before the socket closed may have been served since.
-    if let Some(Mail::Served(reply)) = session.client.take_mail(|mail| matches!(mail, Mail::Served(_))).pop()
-    {
-        finish_wait(session, &reply);
-    }
-    hub.disconnect(&session.client);
+    let served = match session.client.take_mail(|mail| matches!(mail, Mail::Served(_))).pop() {
+        Some(Mail::Served(reply)) if session.blocked.is_some() => {
+            finish_wait(session, &reply);
+            None
+        }
+        Some(Mail::Served(reply)) => Some(reply),
+        _ => None,
+    };
+    pop_in_doubt::put_back(session, served.as_deref()).await;
     unsent_pop::put_back(session).await;
+    // Last, so that `maxclients` limits the elements that wait to go back.
+    hub.disconnect(&session.client);
 }
 
 /// A mirror cannot propose. Its source forgets this member's clients, since it never hears from them.

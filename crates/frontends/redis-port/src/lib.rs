@@ -46,6 +46,7 @@ mod parser;
 mod past_leaders;
 mod pipeline;
 mod planted;
+mod pop_in_doubt;
 mod recording;
 mod redirect;
 mod replacement;

@@ -14,8 +14,9 @@ use sim_hooks::{knob, reached};
 
 use crate::batches::{Failure, execute};
 use crate::pipeline::may_write;
-use crate::session::{Session, Watches};
+use crate::session::{Blocked, Session, Watches};
 use crate::sharded::slot_of_keys;
+use crate::{pop_in_doubt, unsent_pop};
 
 /// How long a command waits for its slot, or for a newer layout.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(3);
@@ -132,19 +133,27 @@ pub(crate) async fn finish_refused(
 /// It does not wait for the slot: the connection must notice the command's timeout, and the departure of its client.
 pub(crate) async fn run_blocked(
     session: &mut Session,
-    command: &mut Commands,
+    blocked: &mut Blocked,
 ) -> Result<Option<(usize, Outcome)>, Failure> {
     follow_layout(session).await;
     if session.is_closing {
         return Ok(None);
     }
+    let is_pop = unsent_pop::is_pop(blocked.spec);
+    let command = &mut blocked.command;
     let mut args = Vec::new();
     command.cursor().read(&mut args);
     // A command that blocked while there was one shard may name keys of several slots.
     let slot = table().resolve(&args).and_then(|spec| slot_of_keys(&session.shards, spec, &args));
     let slot = slot.map_err(Failure::Refused)?.unwrap_or(0);
     for shard in [session.shards.of_slot(slot), session.shards.layout.destination(slot)] {
+        if is_pop {
+            pop_in_doubt::begin(session, shard, blocked.is_muted);
+        }
         let outcome = execute(session, shard, command, Mode::Log).await?;
+        if is_pop {
+            pop_in_doubt::end(session, shard);
+        }
         match outcome.refusal {
             None => return Ok(Some((shard, outcome))),
             Some(Refusal::NotOwned) => {}

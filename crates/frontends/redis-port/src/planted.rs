@@ -19,6 +19,8 @@ sim_hooks::bugs! {
     StopDropsServedJobs,
     /// An element that is popped after its client has closed the connection is lost
     UnsentPopIsLost,
+    /// An element is lost if its pop is in the log when the leader is lost, and its connection ends before the next one is elected
+    PopInDoubtIsLost,
     /// After a leader move, the old master pops jobs for clients that are leaving it
     DeposedMasterKeepsPopping,
     /// After a leader move, a Redis Cluster client's listings miss that shard

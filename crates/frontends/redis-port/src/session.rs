@@ -16,6 +16,7 @@ use crate::hub::Hub;
 use crate::lookahead::Taken;
 use crate::meter::{Call, Ending};
 use crate::pipeline::{Pipeline, Transaction};
+use crate::pop_in_doubt::PopsInDoubt;
 use crate::recording::Wait;
 use crate::sentinel::Subscriptions;
 use crate::shards::Shards;
@@ -146,6 +147,7 @@ pub(crate) struct Session {
     pub(crate) transaction: Option<Transaction>,
     pub(crate) blocked: Option<Blocked>,
     pub(crate) unsent_pop: Option<UnsentPop>,
+    pub(crate) pops_in_doubt: PopsInDoubt,
     pub(crate) watches: Option<Watches>,
     pub(crate) subscriptions: [usize; 3],
     /// Only on Sentinel's port, whose subscriptions no shard knows of.
@@ -210,6 +212,7 @@ impl Session {
             transaction: None,
             blocked: None,
             unsent_pop: None,
+            pops_in_doubt: PopsInDoubt::default(),
             watches: None,
             subscriptions: [0; 3],
             sentinel: None,

@@ -6,7 +6,8 @@
 //! Invariant:
 //!   SentOrPutBack    an element goes back only if no byte of its reply has been sent, so it is never delivered twice
 //!
-//! Not here: `BLMOVE` and `XREADGROUP`, which leave the element in the keyspace.
+//! Not here: a pop whose outcome is not known yet (`pop_in_doubt`). `BLMOVE` and `XREADGROUP` leave the element in the keyspace. `LPOP` and
+//! the other pops that never block are not undone: programs also discard elements with them, and they must stay linearizable.
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use crate::session::Session;
 /// A client that closes its sending side behind a pop that need not wait, as `nc -N` does, is answered if the pop took less than this.
 pub(crate) const PROMPT_MAX: Duration = Duration::from_millis(50);
 
-/// An element waits this long for a leader or for its moving slot, and is offered at this interval.
+/// An element waits this long for its moving slot, or at a port that has closed. It is offered at this interval.
 const PUT_BACK_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -31,6 +32,22 @@ pub(crate) struct UnsentPop {
     pub(crate) command: Commands,
     /// Where its reply lies in the output.
     pub(crate) reply: std::ops::Range<usize>,
+}
+
+/// The write that restores what a pop has taken.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Undo {
+    db: u8,
+    slot: usize,
+    commands: Commands,
+}
+
+impl Undo {
+    /// `None` if the `reply` to the pop `args` has no element.
+    pub(crate) fn of(db: u8, args: &[&[u8]], reply: &[u8]) -> Option<Undo> {
+        let (slot, commands) = undoing(args, reply)?;
+        Some(Undo { db, slot, commands })
+    }
 }
 
 /// Whether only the reply of this command has what it takes.
@@ -48,17 +65,22 @@ pub(crate) async fn put_back(session: &mut Session) {
     }
     let mut args = Vec::new();
     command.cursor().read(&mut args);
-    let Some((slot, undo)) = undoing(&args, &session.out.bytes[reply.clone()]) else { return };
+    let Some(undo) = Undo::of(session.db, &args, &session.out.bytes[reply.clone()]) else { return };
     reached!("an element goes back because its client has left");
     session.out.bytes.truncate(reply.start);
     session.is_closing = true;
-    if let Err(cause) = run(session, slot, undo).await {
+    restore(session, undo).await;
+}
+
+/// Runs the write at most once. It waits for a leader for as long as the port is open.
+pub(crate) async fn restore(session: &Session, undo: Undo) {
+    if let Err(cause) = run(session, undo).await {
         let (keyspace, address) = (&session.hub.name, session.client.address);
         tracing::warn!(keyspace, %address, "cannot put back what was popped for a client that has left: {cause}");
     }
 }
 
-async fn run(session: &Session, slot: usize, undo: Commands) -> Result<(), String> {
+async fn run(session: &Session, Undo { db, slot, commands }: Undo) -> Result<(), String> {
     let deadline = Instant::now() + PUT_BACK_TIMEOUT;
     loop {
         let shards = session.hub.shards();
@@ -66,9 +88,9 @@ async fn run(session: &Session, slot: usize, undo: Commands) -> Result<(), Strin
         // A worker may have the right to pop, and not to push.
         let mut request = Request::Batch(Batch {
             client: session.id(),
-            db: session.db,
+            db,
             shard: shards.layout.position(shard),
-            commands: undo.clone(),
+            commands: commands.clone(),
             ..Batch::default()
         });
         let cause = match shards.link(shard).run(&mut request, Mode::Log).await {
@@ -77,6 +99,10 @@ async fn run(session: &Session, slot: usize, undo: Commands) -> Result<(), Strin
                 let error = outcome.replies.strip_prefix(b"-");
                 return error
                     .map_or(Ok(()), |error| Err(String::from_utf8_lossy(error).trim_end().to_owned()));
+            }
+            Err(RunError::Unavailable(_)) if !session.hub.is_closed() => {
+                sleep(RETRY_INTERVAL).await;
+                continue;
             }
             Err(RunError::Unavailable(cause)) => cause,
             // A second attempt could double the element.

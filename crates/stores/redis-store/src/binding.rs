@@ -19,6 +19,7 @@ use types::{Epoch, Time, Wire};
 use write_queue::Effect;
 
 use crate::freeing::free_in_background;
+use crate::outcomes::Outcomes;
 use crate::shard::{long_script, unix_ms};
 
 /// Hears what a shard's replica does. It is called by the thread that applies entries, and must not block.
@@ -31,7 +32,10 @@ pub trait Listener: Send + Sync {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Listeners(Arc<Mutex<Vec<Weak<dyn Listener>>>>);
+pub(crate) struct Listeners {
+    of_events: Arc<Mutex<Vec<Weak<dyn Listener>>>>,
+    pub(crate) of_outcomes: Outcomes,
+}
 
 impl Listeners {
     pub(crate) fn add(&self, listener: Weak<dyn Listener>) {
@@ -45,7 +49,7 @@ impl Listeners {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Weak<dyn Listener>>> {
-        lock(&self.0)
+        lock(&self.of_events)
     }
 }
 
@@ -157,7 +161,8 @@ impl Binding for RedisBinding {
         free_in_background(machine.take_garbage());
     }
 
-    fn committed(&mut self, _: &Machine, _: &[(Epoch, Content)], output: &mut Output<Machine>) {
+    fn committed(&mut self, _: &Machine, entries: &[(Epoch, Content)], output: &mut Output<Machine>) {
+        self.listeners.of_outcomes.note_applied(entries, output);
         if !output.changes.is_empty() {
             self.listeners.each(|listener| listener.on_events(self.shard, &output.changes));
         }

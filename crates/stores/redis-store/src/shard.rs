@@ -23,6 +23,7 @@ use types::sync::lock;
 use self::publish::Publisher;
 use self::quota::Quota;
 use crate::binding::{Listener, Listeners};
+use crate::outcomes::Outcomes;
 use crate::reads::Reads;
 
 /// How long a request may take. It covers a few elections.
@@ -209,6 +210,11 @@ impl Shard {
     /// Reports events to `listener` for as long as that exists.
     pub(crate) fn listen(&self, listener: Weak<dyn Listener>) {
         self.0.listeners.add(listener);
+    }
+
+    /// Where a client can find the outcome of a batch that it has stopped waiting for.
+    pub fn outcomes(&self) -> Outcomes {
+        self.0.listeners.of_outcomes.clone()
     }
 
     pub(crate) fn report_changes(&self) -> ChangeReports {
