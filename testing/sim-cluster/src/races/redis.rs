@@ -22,6 +22,10 @@ const LONG_SCRIPT: &str = "redis.call('incr', 'a') for i = 1, 1000000 do end red
 const SLOW_SYNC: Duration = Duration::from_millis(1500);
 /// Less than the rest of a hold that nobody ends.
 const WRITE_LIMIT: Duration = Duration::from_millis(1200);
+/// A leader without followers has stepped down by then, and does not call itself cut off yet.
+const SHORT_ELECTION: Duration = Duration::from_secs(3);
+/// Longer than a request may take, so the member closes the connections itself.
+const LONG_ELECTION: Duration = Duration::from_secs(20);
 
 pub fn check(site: &mut Site) -> anyhow::Result<String> {
     let ports = site.cluster.addresses(KEYSPACE);
@@ -35,6 +39,7 @@ pub fn check(site: &mut Site) -> anyhow::Result<String> {
     }
     leave_while_served(site)?;
     leave_while_popping(site)?;
+    leave_without_leader(site)?;
     write_unanswered_while_cut_off(site)?;
     leases::read_after_pause(site, KEYSPACE, &|port, key, value| {
         net::redis(port)?.call(&format!("set {key} {value}")).map(drop)
@@ -86,6 +91,74 @@ fn leave_while_popping(site: &Site) -> anyhow::Result<()> {
         let found = producer.call(read)?;
         ensure!(found == expected, "after its worker had left, {read} is {found:?} instead of {expected:?}");
     }
+    Ok(())
+}
+
+/// Pops are in the log when the leader is lost, and commit after their connections have ended.
+fn leave_without_leader(site: &Site) -> anyhow::Result<()> {
+    let hosts = eventually(|| site.cluster.voters(KEYSPACE, 0))?.concat();
+    // Each host has a turn, since it is not known to which of them the other members forward.
+    for leader in &hosts {
+        let others = site.cluster.running().into_iter().filter(|node| !hosts.contains(node));
+        let nodes = Vec::from_iter(others.chain([*leader]));
+        pop_before_election(site, *leader, &nodes, SHORT_ELECTION)?;
+    }
+    pop_before_election(site, hosts[0], &hosts[..1], LONG_ELECTION)
+}
+
+/// The workers use the ports of `nodes`, and leave at the end of the `election`, unless the member has closed their connections by then.
+fn pop_before_election(
+    site: &Site,
+    leader: usize,
+    nodes: &[usize],
+    election: Duration,
+) -> anyhow::Result<()> {
+    let ports = site.cluster.addresses(KEYSPACE);
+    let mut followers = eventually(|| site.cluster.voters(KEYSPACE, 0))?.concat();
+    followers.retain(|host| *host != leader);
+    let signal_followers = |signal| followers.iter().try_for_each(|host| site.signal(*host, signal));
+    lead(site, leader, KEYSPACE)?;
+    let mut workers = Vec::new();
+    let mut expected = Vec::new();
+    for node in nodes {
+        let mut pops = vec![("blpop KEY 0\r\n", "lone")];
+        if *node == leader {
+            pops.push(("brpop KEY 0\r\nblmpop 0 1 KEY right count 2\r\n", "pipelined"));
+        }
+        for (pop, name) in pops {
+            let key = format!("{name}-at-{node}-under-{leader}-for-{}", election.as_secs());
+            eventually(|| net::redis(ports[*node])?.call(&format!("del {key}")))?;
+            let mut worker = net::redis(ports[*node])?;
+            worker.call(&format!("rpush {key} sent a b c d"))?;
+            // This reply is sent, so its element must stay away.
+            worker.call(&format!("blpop {key} 0"))?;
+            workers.push((worker, pop.replace("KEY", &key)));
+            expected.push(key);
+        }
+    }
+    with_slow_disks(site, &site.cluster.running(), 3 * ARRIVAL, || {
+        for (worker, pops) in &mut workers {
+            worker.send_lines(&Vec::from_iter(pops.lines()))?;
+        }
+        sleep(ARRIVAL);
+        signal_followers(Signal::STOP)
+    })?;
+    sleep(election);
+    drop(workers);
+    sleep(3 * ARRIVAL);
+    signal_followers(Signal::CONT)?;
+    await_replicas(&site.admin())?;
+    // The lists are also whole before the pops commit.
+    eventually(|| net::redis(ports[leader])?.call("incr elections"))?;
+    sleep(Duration::from_secs(5));
+    let mut wrong = Vec::new();
+    for key in expected {
+        let found = eventually(|| net::redis(ports[leader])?.call(&format!("lrange {key} 0 -1")))?;
+        if found != "a b c d" {
+            wrong.push(format!("{key} is {found:?}"));
+        }
+    }
+    ensure!(wrong.is_empty(), "after workers had left during an election, {}", wrong.join(", "));
     Ok(())
 }
 
