@@ -24,6 +24,11 @@ pub fn item_value(stored: &[u8]) -> Option<&[u8]> {
     stored.get(HEADER_LEN..).filter(|_| stored[0] == VERSION)
 }
 
+/// Whether memcached's clients see this key.
+pub(crate) fn is_item(entry: &Entry) -> bool {
+    Stored::of(entry).is_some()
+}
+
 /// The client's bytes in a large item, without a copy.
 pub(super) fn shared_value(entry: &Entry) -> Option<Bytes> {
     match &entry.value {

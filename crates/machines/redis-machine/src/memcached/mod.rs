@@ -10,6 +10,7 @@ mod read;
 mod tests;
 mod write;
 
+pub(crate) use item::is_item;
 pub use item::item_value;
 pub use operation::{
     Action, Batch, Count, Delete, Expiry, Get, Item, Mode, Operation, Reply, Status, Store, VALUE_BYTES_MAX,

@@ -4,8 +4,9 @@ use state_machine::{EntryContext, Header, Snapshot as _, StateMachine, Version};
 use types::{Slot, WallTime, Wire};
 
 use super::*;
+use crate::reshard::SlotRange;
 use crate::snapshot::Loader;
-use crate::{Access, KeyRange, Machine, Request, Rights};
+use crate::{Access, Import, KeyRange, Machine, RdbFile, RdbTrailer, Request, Rights};
 
 const START_MS: i64 = 1_800_000_000_000;
 
@@ -36,6 +37,39 @@ fn a_delayed_flush_removes_what_exists_at_its_time_and_nothing_later() {
     assert_eq!(cache.read("before", Get::default()), None, "only the log may say that it is gone");
     cache.run("after", set("v", 0));
     assert!(!cache.has("before") && cache.has("after"));
+}
+
+#[test]
+fn a_restored_item_expires_when_a_delayed_flush_would_have_removed_it() {
+    let mut cache = Cache::default();
+    for (key, expiry) in [("short", 5), ("long", 60), ("never", 0)] {
+        cache.run(key, set("v", expiry));
+    }
+    cache.run("", Action::Flush(Expiry(10)));
+
+    let mut restored = Cache::restored_from(&cache.backup());
+
+    for (elapsed_ms, expected) in [(4000, [true; 3]), (9000, [false, true, true]), (11_000, [false; 3])] {
+        (cache.elapsed_ms, restored.elapsed_ms) = (elapsed_ms, elapsed_ms);
+        for cache in [&mut cache, &mut restored] {
+            assert_eq!(["short", "long", "never"].map(|key| cache.has(key)), expected, "at {elapsed_ms} ms");
+        }
+    }
+}
+
+#[test]
+fn a_backup_after_the_time_of_a_delayed_flush_has_no_item_but_keeps_other_keys() {
+    let mut cache = Cache::default();
+    cache.run("item", set("v", 0));
+    cache.run("", Action::Flush(Expiry(10)));
+    cache.elapsed_ms = 11_000;
+    let mut batch = crate::Batch::default();
+    batch.commands.push(&[b"set", b"other", b"v"]);
+    cache.apply_request(Request::Batch(batch));
+
+    let keys = Vec::from_iter(cache.backup().keys.into_iter().map(|key| (key.name, key.expires_ms)));
+
+    assert_eq!(keys, [(bytes::Bytes::from("other"), None)]);
 }
 
 #[test]
@@ -120,7 +154,11 @@ struct Cache {
 
 impl Cache {
     fn apply(&mut self, operations: Vec<Operation>) -> Vec<Reply> {
-        let request = Request::Memcached(Batch { rights: self.rights.clone(), quota_bytes: 0, operations });
+        let batch = Batch { rights: self.rights.clone(), quota_bytes: 0, operations };
+        self.apply_request(Request::Memcached(batch))
+    }
+
+    fn apply_request(&mut self, request: Request) -> Vec<Reply> {
         let request = Request::from_bytes(request.to_bytes()).unwrap();
         let (at, mut outcomes) = (
             EntryContext {
@@ -137,6 +175,22 @@ impl Cache {
 
     fn run(&mut self, key: &str, action: Action) -> Reply {
         self.apply(vec![Operation { key: key.to_owned().into(), action }]).remove(0)
+    }
+
+    fn backup(&self) -> RdbFile {
+        let (export, mut trailer) = (self.machine.reader().lock().export(), RdbTrailer::default());
+        let mut file = export.preamble();
+        file.extend(export.into_keys(&SlotRange::ALL.into()).flatten());
+        trailer.follow(&file);
+        RdbFile::parse([file, trailer.finish()].concat().into()).unwrap()
+    }
+
+    fn restored_from(file: &RdbFile) -> Cache {
+        let parts = file.keys.iter().flat_map(|key| file.parts(key, usize::MAX)).collect();
+        let mut cache = Cache::default();
+        cache
+            .apply_request(Request::Import { import: Import { parts, ..Import::default() }, quota_bytes: 0 });
+        cache
     }
 
     /// Without the log.

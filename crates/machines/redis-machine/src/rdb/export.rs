@@ -8,8 +8,10 @@ use super::file::SETTING;
 use super::input::{kind, opcode};
 use super::write::Writer;
 use crate::limits::{DATABASES, redis_version};
+use crate::memcached;
 use crate::reshard::SlotSet;
 use crate::state::State;
+use crate::store::Entry;
 
 pub(super) const HEADER: &[u8] = b"REDIS0010";
 pub(super) const CHUNK_BYTES: usize = 256 << 10;
@@ -85,16 +87,27 @@ impl Export {
                 break;
             }
             ranks.start += 1;
-            if entry.is_expired(self.0.now_ms) {
-                continue;
-            }
-            if let Some(expires_ms) = entry.expires_ms() {
+            if let Some(expires_ms) = self.expires_ms(db, entry) {
+                if expires_ms < self.0.now_ms {
+                    continue;
+                }
                 writer.0.push(opcode::EXPIRY_MS);
                 writer.0.extend(expires_ms.to_le_bytes());
             }
             writer.named_value(name, &entry.value);
         }
         writer.0
+    }
+
+    /// A file has no record for a delayed `flush_all`, so memcached's items expire at its time at the latest. Other keys keep their
+    /// expiry: only a memcached operation starts the flush, and until then Redis clients can read and write them.
+    fn expires_ms(&self, db: usize, entry: &Entry) -> Option<i64> {
+        match self.0.memcached.flush_at_ms {
+            Some(flush_ms) if db == 0 && memcached::is_item(entry) => {
+                Some(entry.expires_ms().map_or(flush_ms, |ms| ms.min(flush_ms)))
+            }
+            _ => entry.expires_ms(),
+        }
     }
 }
 

@@ -90,6 +90,7 @@ impl Writer {
     }
 
     fn stream(&mut self, stream: &Stream) {
+        // `STREAM_3` adds each consumer's active time, but Redis 7.0 cannot read it.
         self.0.push(kind::STREAM_2);
         self.count(stream.len());
         for (id, fields) in stream.entries.iter() {
