@@ -32,6 +32,7 @@ use crate::{Context, ServedModel, Service, Setup, catalog_ports, client_port, op
 /// A running member.
 pub struct Member {
     tasks: Tasks,
+    last_tasks: Tasks,
     groups: Runner,
     node: Node,
     context: Context,
@@ -128,7 +129,7 @@ impl Member {
         health::start_asking_peers(&context);
         let keyspace_ports = start_parts(&context, &mut setup, models, sockets.ports)?;
 
-        let Setup { routes, keyspace_api, collectors, mut tasks, .. } = setup;
+        let Setup { routes, keyspace_api, collectors, mut tasks, last_tasks, .. } = setup;
         context.collectors.set(collectors);
         client_port::start(
             &context,
@@ -147,7 +148,7 @@ impl Member {
                 starting.host.shutdown().lifecycle().set_starting(false);
             }
         });
-        Ok(Member { tasks, groups, node, context, _socket_files: socket_files })
+        Ok(Member { tasks, last_tasks, groups, node, context, _socket_files: socket_files })
     }
 
     /// What its models and services see.
@@ -180,7 +181,7 @@ impl Member {
     /// After a fault, lets the clients take their last answers.
     pub async fn drain(self) {
         self.report_stopping();
-        self.tasks.stop(DRAIN_TIMEOUT).await;
+        tokio::join!(self.tasks.stop(DRAIN_TIMEOUT), self.last_tasks.stop(DRAIN_TIMEOUT));
     }
 
     /// Reports "not ready" from now on. It still serves.
@@ -189,6 +190,7 @@ impl Member {
     }
 
     /// Reports "not ready", hands its leaderships over, sends its clients elsewhere, drains its ports, and stops every replica.
+    /// What needs no replica serves until then.
     pub async fn stop(mut self) -> Stopped {
         self.report_stopping();
         self.node.stop_waiting_for_room();
@@ -200,6 +202,7 @@ impl Member {
         let (groups, replicas) = (self.context.keyspaces.groups(), self.context.keyspaces.replicas());
         self.groups.stop().await;
         self.node.stop().await;
+        self.last_tasks.stop(DRAIN_TIMEOUT).await;
         Stopped { _groups: groups, _replicas: replicas, _context: self.context }
     }
 }

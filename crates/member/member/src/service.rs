@@ -56,6 +56,8 @@ pub struct Setup {
     pub work_sources: Vec<WorkSource>,
     /// Waited for when the member stops.
     pub tasks: Tasks,
+    /// What serves without the replicas. It is told to stop after them.
+    pub last_tasks: Tasks,
 }
 
 impl Setup {

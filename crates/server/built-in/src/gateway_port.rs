@@ -14,7 +14,9 @@ use crate::options::gateway::GatewaySettings;
 /// A little less than a stopping member waits for its services, so that the snapshot is saved too.
 const DRAIN_TIMEOUT: Duration = serving::lifecycle::DRAIN_TIMEOUT.saturating_sub(Duration::from_millis(500));
 
-/// Starts the gateway on threads of its own. It drains when the member stops. Returns its counters.
+/// Starts the gateway on threads of its own. Returns its counters.
+///
+/// It serves until the member's replicas have stopped, which takes seconds if they write checkpoints.
 ///
 /// # Errors
 /// An address cannot be bound, or a file cannot be used.
@@ -58,9 +60,15 @@ pub fn start(
         .map_err(|error| Failure::new(with_sources(&error)))?;
     let monitor = gateway.monitor();
     setup.add(monitor.routes(), Arc::new(monitor.clone()));
+    let keyed_requests = gateway.finish_keyed_requests(DRAIN_TIMEOUT);
     let shutdown = setup.tasks.shutdown();
     setup.tasks.spawn(async move {
         shutdown.requested().await;
+        keyed_requests.await;
+    });
+    let last_shutdown = setup.last_tasks.shutdown();
+    setup.last_tasks.spawn(async move {
+        last_shutdown.requested().await;
         gateway.stop(DRAIN_TIMEOUT).await;
     });
     Ok(monitor)

@@ -82,6 +82,30 @@ fn each_socket_serves_the_routes_and_the_etcd_api_as_its_kind_allows() {
     runtime.block_on(member.stop());
 }
 
+#[sim_test::test]
+fn the_gateway_serves_while_the_rest_of_a_member_stops() {
+    let (runtime, dir) = (Runtime::new().unwrap(), tempfile::tempdir().unwrap());
+    let [gateway] = free_addresses();
+    let (member, clients) = start(&runtime, dir.path(), &[("listen", format!("gateway={gateway}"))]);
+    // The client port waits for the rest of this request, and the replicas stop only after that.
+    let mut unfinished = TcpStream::connect(clients).unwrap();
+    unfinished
+        .write_all(b"POST /v3/kv/put HTTP/1.1\r\nhost: localhost\r\ncontent-length: 9\r\n\r\n{")
+        .unwrap();
+
+    let stop = runtime.spawn(member.stop());
+    while TcpStream::connect(clients).is_ok() {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    std::thread::sleep(Duration::from_secs(1));
+
+    let response = send(gateway, "GET /", "", "");
+    assert!(response.starts_with("HTTP/1.0 "), "{response}");
+    drop(unfinished);
+    let _stopped = runtime.block_on(stop).unwrap();
+    assert!(TcpStream::connect(gateway).is_err());
+}
+
 /// A member that is ready, and its client address.
 fn start(runtime: &Runtime, data_dir: &Path, more_flags: &[(&'static str, String)]) -> (Member, SocketAddr) {
     let [clients, peers] = free_addresses();

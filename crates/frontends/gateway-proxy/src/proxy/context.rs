@@ -16,6 +16,7 @@ use super::activity::Activity;
 use super::attempt_spans::AttemptSpans;
 use super::connection_login::ConnectionLogin;
 use super::event_stream::EventStream;
+use super::keyed_requests::KeyedRequests;
 use super::site::Logins;
 use super::timer::Timer;
 use crate::access_log::AccessLog;
@@ -33,6 +34,7 @@ use crate::upstream::{Backend, Dialer};
 pub(crate) struct Shared {
     pub(crate) table: SharedTable,
     pub(crate) link: Link,
+    pub(crate) keyed_requests: KeyedRequests,
     pub(crate) dialer: Arc<Dialer>,
     /// For forward authentication.
     pub(crate) outbound: Outbound,

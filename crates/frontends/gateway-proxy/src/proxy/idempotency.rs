@@ -26,6 +26,7 @@ use gateway_routes::Idempotency;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::BodyExt;
 use sim_hooks::{planted, reached};
+use tokio::sync::OwnedSemaphorePermit;
 use trace_spans::{Kind, Span};
 
 use super::caller::{self, Credentials};
@@ -150,6 +151,9 @@ async fn run_once(
     trail: &mut Trail,
     trace: Option<trace_spans::Context>,
 ) -> Result<Response<Content>, Refusal> {
+    let Some(under_way) = client.shared.keyed_requests.begin() else {
+        return Err(Refusal::StoreUnavailable);
+    };
     let link = &client.shared.link;
     let mut finish = FinishRequest {
         key: claim.key.clone(),
@@ -179,7 +183,9 @@ async fn run_once(
     }
     let result = match forward(client, route, request, trail, slot).await {
         Ok(response) if request.is_private || was_not_run(&response) => Ok(response),
-        Ok(response) if is_stream(response.headers()) => return Ok(pass_stream(client, finish, response)),
+        Ok(response) if is_stream(response.headers()) => {
+            return Ok(pass_stream(client, finish, response, under_way));
+        }
         Ok(response) => read_ahead(response).await,
         Err(refusal) => Err(refusal),
     };
@@ -200,6 +206,7 @@ fn pass_stream(
     client: &Client,
     mut finish: FinishRequest,
     mut response: Response<Content>,
+    under_way: OwnedSemaphorePermit,
 ) -> Response<Content> {
     let (link, head, (on_end, ended)) =
         (client.shared.link.clone(), stored(&response), tokio::sync::oneshot::channel::<Bytes>());
@@ -211,7 +218,9 @@ fn pass_stream(
     tokio::spawn(async move {
         finish.response =
             Some(StoredResponse { body: ended.await.ok().map(|body| STANDARD.encode(body)), ..head });
-        if link.finish(finish.clone()).await.is_err() {
+        let stored = link.finish(finish.clone()).await;
+        drop(under_way);
+        if stored.is_err() {
             keep_finishing(link, finish).await;
         }
     });

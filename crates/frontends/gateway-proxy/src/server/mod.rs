@@ -28,7 +28,7 @@ use crate::access_log::{AccessLog, AccessLogTarget};
 use crate::cache::Cache;
 use crate::files::{AllowedPaths, FileStore};
 use crate::memory::Pool;
-use crate::proxy::{Shared, idle_ticks};
+use crate::proxy::{KeyedRequests, Shared, idle_ticks};
 use crate::read_limit::READ_BUFFERS_BYTES_MAX;
 use crate::routing::{Follower, Placement, SharedTable, View};
 use crate::socket::send_batches;
@@ -41,7 +41,8 @@ use gateway_control::{Acme, Certificates, Directory, Issuer};
 
 /// The `nice` value of workers that share a process with consensus, so that a flood of requests delays no heartbeat.
 const NICE: i32 = 5;
-const DRAIN_CHECK_EVERY: Duration = Duration::from_millis(20);
+/// Short, because a member's port stays closed until its process has ended.
+const DRAIN_CHECK_EVERY: Duration = Duration::from_millis(5);
 
 /// How a gateway runs.
 pub struct Config {
@@ -194,6 +195,7 @@ impl Gateway {
             proxy_protocol: config.proxy_protocol,
             table: table.clone(),
             link: link.clone(),
+            keyed_requests: KeyedRequests::new(),
             dialer: Arc::new(Dialer::new(config.outbound, allowed, config.backend_tls)?),
             cache: Arc::new(Cache::new()),
             stats: stats.clone(),
@@ -252,6 +254,12 @@ impl Gateway {
     /// Its metrics and readiness.
     pub fn monitor(&self) -> Monitor {
         Monitor { shared: self.shared.clone(), draining: self.draining.subscribe() }
+    }
+
+    /// Returns what to await before the store stops. It refuses new requests with an `Idempotency-Key`, and gives those that are
+    /// under way up to `grace` to store their responses. All other requests are still served.
+    pub fn finish_keyed_requests(&self, grace: Duration) -> impl Future<Output = ()> + Send + use<> {
+        self.shared.keyed_requests.clone().finish(grace)
     }
 
     /// Stops accepting, and waits until all requests and tunnels have finished.

@@ -1,13 +1,16 @@
 //! Rate limits, the concurrency limit and idempotency keys.
 
 use std::future::pending;
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use gateway_proxy::Link;
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
+use tokio::time::timeout;
 
 use crate::harness::{Backend, Fixture, header, metric, reply, send, start_gateway, until};
 
@@ -130,6 +133,44 @@ async fn a_full_route_refuses_a_new_key_without_a_write_and_still_replays_an_old
     assert!(post("new").await.contains("overloaded"));
     assert_eq!(post("old").await, "made");
     assert_eq!(system.revision(), revision);
+}
+
+#[sim_test::test]
+async fn before_the_store_stops_keyed_requests_end_and_only_new_ones_are_refused() {
+    let fixture = Fixture::start().await;
+    let release = Arc::new(Notify::new());
+    let gate = release.clone();
+    let backend = Backend::start(move |request| {
+        let gate = (request.uri().path() == "/slow").then(|| gate.clone());
+        async move {
+            if let Some(gate) = gate {
+                gate.notified().await;
+            }
+            reply(200, &[], "done")
+        }
+    })
+    .await;
+    fixture.register(backend.port).await;
+    fixture.route(json!({ "idempotency": "optional", "timeout": 0 })).await;
+    let system = fixture.cluster.host.system().unwrap();
+    let stop = async {
+        until(|| backend.count() == 1).await;
+        let mut finishing = pin!(fixture.gateway.finish_keyed_requests(Duration::from_secs(60)));
+        assert!(timeout(Duration::from_secs(1), &mut finishing).await.is_err());
+        assert_eq!(fixture.send("POST", "/", &[("idempotency-key", "late")], "").await.status(), 503);
+
+        let revision = system.revision();
+        release.notify_one();
+        finishing.await;
+        assert!(system.revision() > revision, "the response is stored by now");
+    };
+
+    let (early, ()) = tokio::join!(fixture.send("POST", "/slow", &[("idempotency-key", "early")], ""), stop);
+
+    assert_eq!(early.status(), 200);
+    assert_eq!(fixture.send("POST", "/", &[("idempotency-key", "later")], "").await.status(), 503);
+    assert_eq!(fixture.send("POST", "/", &[], "").await.status(), 200);
+    assert_eq!(backend.count(), 2);
 }
 
 #[sim_test::test]
