@@ -17,6 +17,7 @@ use service_kit::topics::{Accept, Subscriber};
 use tokio::time::Instant;
 use trace_spans::{Context, Kind, Span};
 
+use crate::answer_body::{FAILURE, ONGOING};
 use crate::delivery::{self, Delivery, KEY_HEADER};
 
 /// How much of an answer or an error is kept in the record.
@@ -227,9 +228,9 @@ fn without_secrets(body: &str, url: &SecretUrl, headers: &BTreeMap<String, Strin
 /// `shown` makes the text that a failure keeps of the body.
 fn judge(status: StatusCode, body: &str, shown: &dyn Fn(&str) -> String) -> Answer {
     let text = || excerpt(format!("status {} {}", status.as_u16(), shown(body)).trim_end());
-    if status == StatusCode::TOO_EARLY || body.contains("ONGOING") {
+    if status == StatusCode::TOO_EARLY || body.contains(ONGOING) {
         Answer::Ongoing
-    } else if status == StatusCode::CONFLICT || body.contains("FAILURE") {
+    } else if status == StatusCode::CONFLICT || body.contains(FAILURE) {
         Answer::Failure(text())
     } else if status == StatusCode::OK {
         Answer::Success

@@ -14,6 +14,7 @@ use service_kit::{Outbound, OutboundError};
 use tokio::time::{Instant, sleep, timeout_at};
 use url::Url;
 
+use crate::answer_body;
 use crate::instances::{InstanceCall, Instances};
 
 /// Of a URL whose host is a service of the registry.
@@ -49,7 +50,7 @@ impl Delivery {
         }
         for _ in 0..=REDIRECTS_MAX {
             let call = self.address(&mut request)?;
-            let sent = timeout_at(deadline, self.outbound.http_truncated(request.clone(), timeout)).await;
+            let sent = timeout_at(deadline, self.exchange(request.clone())).await;
             let result = sent.unwrap_or(Err(OutboundError::TimedOut(timeout)));
             if let Some(call) = call {
                 call.finish(&result);
@@ -68,6 +69,14 @@ impl Delivery {
             *request.uri_mut() = to.as_str().parse()?;
         }
         Err(format!("more than {REDIRECTS_MAX} redirects").into())
+    }
+
+    async fn exchange(&self, mut request: Request<Bytes>) -> Result<Response<Bytes>, OutboundError> {
+        if let Some(context) = trace_spans::current() {
+            context.write(request.headers_mut());
+        }
+        let (head, body) = self.outbound.http_streamed(request).await?.into_parts();
+        Ok(Response::from_parts(head, answer_body::read(body).await?))
     }
 
     /// Moves a login from the URL to a header, and replaces the name of a service by one of its instances.

@@ -10,6 +10,7 @@
 //! by compare-and-swap. A new leader goes on from the records, so a branch may be called twice and is never forgotten.
 
 mod admission;
+mod answer_body;
 mod callback;
 mod commands;
 mod delivery;
