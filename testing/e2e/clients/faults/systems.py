@@ -6,6 +6,7 @@ import datetime
 import json
 import os
 import re
+import select
 import signal
 import socket
 import subprocess
@@ -99,7 +100,10 @@ class Machine:
     def stop(self, how: signal.Signals) -> None:
         self.send(how)
         for process in self.processes:
-            process.wait(timeout=120)
+            # `wait` with a timeout polls, ever more slowly. That would add up to 50 ms to the outage of a server whose stop takes long.
+            with open(os.pidfd_open(process.pid), "rb") as end:
+                select.select([end], [], [], 120)
+            process.wait(timeout=0)
 
     @contextmanager
     def dropping(self, senders: Sequence["Machine"]) -> Iterator[None]:
