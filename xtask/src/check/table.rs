@@ -317,7 +317,7 @@ fn clusters() -> Vec<Vec<Row>> { vec![
         gate("lifecycle", 40 * S).runs("$e2e lifecycle"),
     ]),
     guarding("crates/consensus crates/runtime crates/stores crates/frontends testing/e2e/clients/faults", [
-        full("client-faults", 40 * MIN).runs("$e2e client-faults --althing $release")
+        full("client-faults", 55 * MIN).runs("$e2e client-faults --althing $release")
             .needs(&[Root, IP, NPM, GO, Micromamba, Package("nftables"), Package("golang-etcd-server-dev")]),
     ]),
     guarding("keyspace-catalog keyspaces admin built-in", [

@@ -16,11 +16,14 @@ from pathlib import Path
 
 import page
 from part import MEASUREMENTS_FILE, PLAN_FILE, Measurements, Plan
-from rows import Row, all_rows, split
+from rows import Row, all_rows, by_original, split
 from systems import SYSTEMS
 from troubles import COLUMNS
+from verdicts import Result
 
 LOGS = page.ROOT / "target/client-faults"
+# This column compares how long a start takes. That shows only while no other original's start competes for the CPU.
+RESTART = "restart"
 PROGRAMS = (*(it.name.lower() for it in SYSTEMS), "etcd-counters")
 IN_NAMESPACES = ("unshare", "--net", "--pid", "--kill-child", "--mount-proc", "sh", "-c", 'ip link set lo up && "$@"', "sh")
 
@@ -55,34 +58,49 @@ def parse_flags() -> tuple[argparse.Namespace, list[Row]]:
     return flags, [row for row in rows if any(row in it for it in matches.values())]
 
 
+def measure(programs: dict[str, str], groups: list[list[Row]], troubles: list[str], logs: Path) -> tuple[page.Run, list[Result]]:
+    """Runs one group after the other. The run's columns leave out each trouble that has broken off."""
+    parts = []
+    for number, group in enumerate(groups, 1):
+        clients = [it.client for it in group]
+        print(f"{logs.name}, part {number}: {'; '.join(clients)}", flush=True)
+        parts.append(run_part(Plan(programs=programs, clients=clients, troubles=troubles), logs / f"part{number}"))
+    measured = [result for part in parts for result in part["rows"]]
+    titles = [COLUMNS[it].title for it in troubles]
+    run = page.Run(
+        date=datetime.datetime.now(datetime.UTC).date().isoformat(),
+        versions=list(dict.fromkeys(version for it in parts for version in it["versions"])),
+        cores=len(os.sched_getaffinity(0)),
+        load_average=max(it["load_average"] for it in parts),
+        clients=[it.client for group in groups for it in group],
+        columns=[title for title in titles if all(title in it["cells"] for it in measured)],
+    )
+    return run, measured
+
+
 def main() -> None:
     flags, rows = parse_flags()
     troubles = flags.trouble or list(COLUMNS)
     programs = {it: str(getattr(flags, it.replace("-", "_"))) for it in PROGRAMS}
-    cores = len(os.sched_getaffinity(0))
     shutil.rmtree(LOGS, ignore_errors=True)
-    parts = []
-    for number, chosen in enumerate(split(rows, cores), 1):
-        clients = [it.client for it in chosen]
-        print(f"part {number}: {'; '.join(clients)}", flush=True)
-        parts.append(run_part(Plan(programs=programs, clients=clients, troubles=troubles), LOGS / f"part{number}"))
-    measured = [result for row in rows for part in parts for result in part["rows"] if result["client"] == row.client]
-    unfinished = [name for name in troubles if any(COLUMNS[name].title not in it["cells"] for it in measured)]
-    run = page.Run(
-        date=datetime.datetime.now(datetime.UTC).date().isoformat(),
-        versions=list(dict.fromkeys(version for it in parts for version in it["versions"])),
-        cores=cores,
-        load_average=max(it["load_average"] for it in parts),
-        clients=[it.client for it in rows],
-        columns=[COLUMNS[it].title for it in troubles if it not in unfinished],
-    )
-    results = page.merged(page.Results(runs=[], rows=[]), run, measured)
-    if run["columns"]:
+    measurements = []
+    if RESTART in troubles:
+        measurements.append(measure(programs, by_original(rows), [RESTART], LOGS / "restarts"))
+    if others := [it for it in troubles if it != RESTART]:
+        measurements.append(measure(programs, split(rows, len(os.sched_getaffinity(0))), others, LOGS / "troubles"))
+    results = page.Results(runs=[], rows=[])
+    saved = page.load() if flags.client or flags.trouble else results
+    clients = [it.client for it in rows]
+    for run, measured in measurements:
+        measured.sort(key=lambda it: clients.index(it["client"]))
+        results, saved = page.merged(results, run, measured), page.merged(saved, run, measured)
+    finished = [title for run, _ in measurements for title in run["columns"]]
+    if finished:
         print(page.tables(results))
         if flags.save:
-            page.save(page.merged(page.load(), run, measured) if flags.client or flags.trouble else results)
+            page.save(saved)
     failures = [f"{it['client']}: {text}" for it in results["rows"] for text in it["broken_promises"]]
-    failures += [f"--trouble {it} broke off" for it in unfinished]
+    failures += [f"--trouble {it} broke off" for it in troubles if COLUMNS[it].title not in finished]
     assert not failures, "\n".join(["the manual promises more:", *failures, f"the logs are in {LOGS}"])
 
 

@@ -67,10 +67,14 @@ def all_rows(consul: Path, etcd_counters: Path) -> list[Row]:
     ]
 
 
+def by_original(rows: list[Row]) -> list[list[Row]]:
+    """The rows without an original are one group."""
+    return [[it for it in rows if it.original == original] for original in dict.fromkeys(it.original for it in rows)]
+
+
 def split(rows: list[Row], cores: int) -> list[list[Row]]:
     """Parts of about the same size. The rows of one original stay together, so that it runs only once."""
-    groups = [[it for it in rows if it.original == original] for original in dict.fromkeys(it.original for it in rows)]
     parts: list[list[Row]] = [[] for _ in range(math.ceil(len(rows) / (ROWS_PER_CORE * cores)))]
-    for group in sorted(groups, key=len, reverse=True):
+    for group in sorted(by_original(rows), key=len, reverse=True):
         min(parts, key=len).extend(group)
     return [it for it in parts if it]

@@ -9,6 +9,7 @@ from books import Cell
 from promises import (
     COUNTERS,
     FAULTS,
+    FREEZE,
     OUTAGES,
     PARTITION,
     RESTARTS,
@@ -105,10 +106,12 @@ EXCEPTIONS = (
     ),
     Exemption(
         "F",
-        {"lost": 2 * WORKERS * FAULTS},
-        "As for A. A `BRPOP` then outlasts this client's timeout of 5 s, and a pop that is in the log cannot be taken back",
-        (SLOW_SYNCS_ONE_DEAD,),
-        clients=("redis-py",),
+        # The freeze lasts 20 s.
+        {"pause_seconds": 22},
+        "None. This client listens to one Sentinel, and waits out a freeze of the machine that has both it and the master. "
+        "It does so on Valkey too, and chance decides where the master is",
+        (FREEZE,),
+        clients=("node-redis",),
     ),
     Exemption(
         "G",
