@@ -7,9 +7,9 @@ use anyhow::Context;
 use clap::ValueEnum;
 use report::plot::Bars;
 
-use super::Part;
 use super::ratio::Ratio;
 use super::results::{Interim, Kind, Results, Row};
+use super::{Part, replica_disks};
 
 /// Stands before and after the generated part of a document.
 const MARKER: &str = "<!-- cargo xtask bench peers --save -->\n";
@@ -103,10 +103,22 @@ struct Caption {
     text: &'static str,
 }
 
-/// The rows that the README always repeats. Each is of three members, the default set-up.
-const HEADLINES: [Caption; 3] = [
-    Caption { kind: Kind::Throughput, workload: "`SET`, leader of 3 members", text: "Redis writes a second" },
-    Caption { kind: Kind::Throughput, workload: "`GET`, leader of 3 members", text: "Redis reads a second" },
+impl Caption {
+    fn describes(&self, row: &Row) -> bool {
+        self.kind == row.kind && self.workload == row.workload
+    }
+}
+
+/// The README's first table: three members beside three servers that also answer a write only once a majority has it on disk.
+const SAME_GUARANTEE: &[Caption] = &[
+    Caption {
+        kind: Kind::Throughput,
+        workload: replica_disks::WORKLOAD,
+        text: "Redis writes a second, beside a Valkey that waits for a replica's disk with `WAITAOF`",
+    },
+    Caption { kind: Kind::MedianLatency, workload: "put", text: "Latency of an etcd write, median" },
+    Caption { kind: Kind::TailLatency, workload: "put", text: "Latency of an etcd write, 99th percentile" },
+    Caption { kind: Kind::Cpu, workload: "put", text: "CPU time of an etcd write" },
     Caption {
         kind: Kind::Failover,
         workload: "put",
@@ -114,27 +126,85 @@ const HEADLINES: [Caption; 3] = [
     },
 ];
 
+/// The README's second table: three members beside a Valkey that does not wait for its two replicas.
+const ASYNCHRONOUS_REPLICAS: &[Caption] = &[
+    Caption { kind: Kind::Throughput, workload: "`SET`, leader of 3 members", text: "Redis writes a second" },
+    Caption { kind: Kind::Throughput, workload: "`GET`, leader of 3 members", text: "Redis reads a second" },
+];
+
 /// The README also has the worst row of each of these kinds.
 const WORST_KINDS: [Kind; 4] = [Kind::Throughput, Kind::TailLatency, Kind::Cpu, Kind::Memory];
 
-/// For the rows that are the worst in the saved results.
-const WORST_CAPTIONS: [Caption; 4] = [
+/// For the worst rows of the saved results, and for their likely successors: adding a caption after a release's run
+/// would change `bench/src`, and so expire that run.
+const WORST_CAPTIONS: &[Caption] = &[
     Caption {
         kind: Kind::Throughput,
         workload: "2PC, in one request",
         text: "Transactions a second across two databases, beside two-phase commit without crash recovery",
     },
     Caption {
+        kind: Kind::Throughput,
+        workload: "2PC, on the client's connections",
+        text: "Transactions a second on a client's connections to two databases, beside two-phase commit without crash recovery",
+    },
+    Caption {
+        kind: Kind::Throughput,
+        workload: "`set`, which only Althing syncs",
+        text: "memcached writes a second, which only Althing syncs to disk",
+    },
+    Caption {
+        kind: Kind::Throughput,
+        workload: "renewal of a lease, of a million",
+        text: "Renewals a second of a million etcd leases",
+    },
+    Caption {
+        kind: Kind::Throughput,
+        workload: "keys that a new member copies, of 4 GiB",
+        text: "Keys a second that a new member copies from an etcd keyspace of 4 GiB",
+    },
+    Caption {
+        kind: Kind::TailLatency,
+        workload: "`SET`",
+        text: "Latency of a Redis write on one server, 99th percentile",
+    },
+    Caption {
         kind: Kind::TailLatency,
         workload: "`SET`, leader of 3 members",
         text: "Latency of a Redis write on three servers, 99th percentile",
+    },
+    Caption { kind: Kind::Cpu, workload: "proxied request", text: "CPU time to proxy an HTTP request" },
+    Caption {
+        kind: Kind::Cpu,
+        workload: "proxied request, 384 a second",
+        text: "CPU time to proxy an HTTP request at a low rate, where Althing traces each one",
     },
     Caption {
         kind: Kind::Cpu,
         workload: "proxied request, imported route",
         text: "CPU time to proxy an HTTP request, on a route that was imported from nginx",
     },
+    Caption {
+        kind: Kind::Cpu,
+        workload: "replay their 200,000 updates to a watch",
+        text: "CPU time to replay 200,000 past updates to an etcd watch",
+    },
+    Caption {
+        kind: Kind::Cpu,
+        workload: "resume 1,000 watches of a quiet key",
+        text: "CPU time to resume 1,000 etcd watches of a quiet key",
+    },
+    Caption {
+        kind: Kind::Cpu,
+        workload: "delete 50,000 keys",
+        text: "CPU time to delete 50,000 etcd keys in one request",
+    },
     Caption { kind: Kind::Memory, workload: "idle connection", text: "Memory for an idle HTTP connection" },
+    Caption {
+        kind: Kind::Memory,
+        workload: "key with a hash of 5 fields",
+        text: "Memory for a Redis hash of five fields",
+    },
 ];
 
 /// Rewrites everything that is generated from the saved results.
@@ -278,21 +348,28 @@ fn section(
     )
 }
 
-/// The README's tables: the headlines, and then the worst rows.
+/// The README's tables: the comparison at the same guarantee, the one with an ordinary Valkey, and the worst rows.
 fn summary(results: &Results) -> String {
     let kind = if results.build.is_profile_guided { ", as it is packaged," } else { "" };
-    let headlines = HEADLINES
-        .iter()
-        .filter_map(|headline| of_kind(results, headline.kind).find(|row| row.workload == headline.workload));
     format!(
         "These figures of Althing {}{kind} come from the [benchmarks](docs/reference/benchmarks.md), where servers and clients shared {} cores.\n\
-         Althing syncs every write to a majority's disks. Valkey, a fork of Redis, syncs too, but does not wait for its replicas.\n\n\
+         In the first table, both sides have three servers, and answer a write only once a majority has it on disk:\n\n\
+         {}\nValkey, a fork of Redis, normally does not wait for its replicas. Here it syncs every write to its own disk, and Althing still waits for a majority:\n\n\
          {}\nThese are Althing's worst results in throughput, tail latency, CPU time and memory:\n\n{}",
         results.build.version,
         results.machine.cores,
-        summary_table("On three servers", headlines),
+        summary_table("At the same guarantee", headlines(results, SAME_GUARANTEE)),
+        summary_table(
+            "Beside Valkey with two asynchronous replicas",
+            headlines(results, ASYNCHRONOUS_REPLICAS)
+        ),
         summary_table("Worst case", worst_rows(results)),
     )
+}
+
+/// The rows of `captions`, in their order. A row that has not been measured is left out.
+fn headlines<'a>(results: &'a Results, captions: &[Caption]) -> impl Iterator<Item = &'a Row> {
+    captions.iter().filter_map(move |caption| results.rows.iter().find(|row| caption.describes(row)))
 }
 
 fn worst_rows(results: &Results) -> impl Iterator<Item = &Row> {
@@ -313,8 +390,8 @@ fn summary_table<'a>(title: &str, rows: impl Iterator<Item = &'a Row>) -> String
 }
 
 fn caption(row: &Row) -> Option<&'static str> {
-    let is_own = |caption: &Caption| caption.kind == row.kind && caption.workload == row.workload;
-    HEADLINES.into_iter().chain(WORST_CAPTIONS).find(is_own).map(|caption| caption.text)
+    let mut captions = SAME_GUARANTEE.iter().chain(ASYNCHRONOUS_REPLICAS).chain(WORST_CAPTIONS);
+    captions.find(|caption| caption.describes(row)).map(|caption| caption.text)
 }
 
 /// A rate gets no unit, because its caption says "a second".
@@ -323,6 +400,7 @@ fn with_unit(kind: Kind, value: f64) -> String {
         Kind::Throughput | Kind::Slowdown | Kind::Shards => figure(value),
         Kind::MedianLatency | Kind::TailLatency | Kind::Latency => format!("{} ms", figure(value / 1000.0)),
         Kind::Failover | Kind::HungSync => format!("{} ms", figure(value)),
+        Kind::Cpu if value >= 1000.0 => format!("{} ms", figure(value / 1000.0)),
         Kind::Cpu => format!("{} µs", figure(value)),
         Kind::Memory => format!("{} bytes", figure(value)),
     }
@@ -430,10 +508,24 @@ mod tests {
     }
 
     #[test]
+    fn the_readme_leads_with_the_same_guarantee() {
+        let ordinary = row(Kind::Throughput, "`SET`, leader of 3 members", 5.0);
+        let waiting = row(Kind::Throughput, replica_disks::WORKLOAD, 20.0);
+        let text = summary(&results("a", vec![ordinary, waiting]));
+        let rows: Vec<_> = text.lines().filter(|line| line.contains("| Valkey: ")).collect();
+        assert!(rows[0].ends_with("`WAITAOF` | 20.0 | Valkey: 10.0 |"), "{text}");
+        assert_eq!(rows[1], "| Redis writes a second | 5.00 | Valkey: 10.0 |");
+    }
+
+    #[test]
     fn every_headline_has_a_saved_row() {
         let saved = Results::load().unwrap();
-        for Caption { kind, workload, .. } in HEADLINES {
-            assert!(of_kind(&saved, kind).any(|row| row.workload == workload), "{workload}");
+        for caption in SAME_GUARANTEE.iter().chain(ASYNCHRONOUS_REPLICAS) {
+            // The part `replica-disks` is newer than release 0.8.0.
+            if saved.build.version == "0.8.0" && caption.workload == replica_disks::WORKLOAD {
+                continue;
+            }
+            assert!(saved.rows.iter().any(|row| caption.describes(row)), "{}", caption.text);
         }
     }
 

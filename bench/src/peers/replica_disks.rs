@@ -16,6 +16,9 @@ use types::Rng;
 use super::{Kind, Run, valkey};
 use crate::turns::Extent;
 
+/// The README leads with this row.
+pub const WORKLOAD: &str = "`SET`, leader of 3 members, Valkey waiting for a replica's disk";
+
 const CONNECTIONS: u64 = 48;
 
 const WAIT_FOR_DISKS: &str = "waitaof 1 1 0\r\n";
@@ -52,8 +55,7 @@ pub fn measure(run: &mut Run) -> anyhow::Result<()> {
         valkey::pause_balancing(&cluster)?;
         Ok(cluster)
     })?;
-    let label =
-        (Kind::Throughput, "Valkey", "`SET`, leader of 3 members, Valkey waiting for a replica's disk");
+    let label = (Kind::Throughput, "Valkey", WORKLOAD);
     run.compare(label, None, ours.iter().map(Some), |cluster| {
         let Some(cluster) = cluster else { return writes_per_second(Server::Valkey, primary.port, &extent) };
         let leader = cluster.leader_of("redis")?;
