@@ -13,6 +13,7 @@ use serde_json::Value;
 use service_kit::ApiError;
 use url::Url;
 
+use super::errors::SCRIPTS_DISABLED;
 use super::fields::Fields;
 use crate::monitor;
 use crate::rejection::rejected;
@@ -343,7 +344,7 @@ fn script(fields: &mut Fields, scripts: Scripts) -> Result<Option<Script>, ApiEr
     let Some(program) = words.next() else { return Ok(None) };
     match scripts {
         Scripts::Remote => Err(rejected(format_args!(
-            "Scripts are disabled on this agent from remote calls: {}",
+            "{SCRIPTS_DISABLED}: {}",
             fields
                 .invalid("Args", "define the check in a file of an agent with --enable-local-script-checks")
         ))),

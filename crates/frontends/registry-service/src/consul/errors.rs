@@ -8,6 +8,7 @@ use service_kit::ApiError;
 use crate::rejection::rejected;
 
 pub(super) const DECODE_FAILED: &str = "Request decode failed";
+pub(super) const SCRIPTS_DISABLED: &str = "Scripts are disabled on this agent from remote calls";
 
 const BAD_REQUEST: StatusCode = StatusCode::BAD_REQUEST;
 /// What Consul answers when a server, and not the agent, finds a request invalid.
@@ -39,8 +40,9 @@ const WORDINGS: [(&str, &str, StatusCode, &str); 20] = [
 ];
 
 pub(super) fn in_consuls_words(endpoint: &str, error: ApiError) -> ApiError {
-    let is_worded =
-        error.status != BAD_REQUEST || (error.message.starts_with(DECODE_FAILED) && endpoint != "txn");
+    let is_worded = error.status != BAD_REQUEST
+        || error.message.starts_with(SCRIPTS_DISABLED)
+        || (error.message.starts_with(DECODE_FAILED) && endpoint != "txn");
     match WORDINGS
         .iter()
         .find(|(start, part, ..)| endpoint.starts_with(start) && error.message.contains(part))
