@@ -51,6 +51,7 @@ fn check_fault(site: &mut Site, victim: usize, fault: Fault) -> anyhow::Result<S
     let other = ports[(victim + 1) % site.setup.members];
 
     slowly("the nodes are those of the members, and alive", || check_nodes(site, other))?;
+    slowly("gossip has noticed the end of every agent", || check_gossip(site))?;
     let service = json!({ "Name": SERVICE, "Check": { "TTL": "1h", "Status": "passing" } });
     // If the member has just replaced another, this waits until that one's node is removed.
     let stream = net::connect(own)?;
@@ -131,6 +132,16 @@ fn check_nodes(site: &Site, port: SocketAddr) -> anyhow::Result<()> {
     let found = BTreeSet::from_iter(items(&listed).map(|it| format!("{} {}", it["Name"], it["Status"])));
     let names = site.cluster.running().into_iter().map(|node| site.cluster.name(node)).chain(["althing"]);
     ensure!(found == names.map(|name| format!("\"{name}.dc1\" 1")).collect(), "they are {found:?}");
+    Ok(())
+}
+
+/// Other services end many agents at once. Until gossip has found them all, it probes more slowly than [`FREED_WITHIN`] allows for.
+fn check_gossip(site: &Site) -> anyhow::Result<()> {
+    let running = site.cluster.running();
+    let port = site.cluster.addresses("default")[running[0]];
+    let listed = net::json(port, "GET /althing/v1/gossip/members", &Value::Null)?;
+    let probed = items(&listed["members"]).filter(|it| it["state"] == "alive" || it["state"] == "suspect");
+    ensure!(probed.count() == running.len(), "it lists {listed}");
     Ok(())
 }
 
