@@ -173,6 +173,8 @@ impl Setup {
                 }
                 "memory-limit" => !self.has_service(CACHE) && !self.has(Feature::Lasting),
                 "disk-reserve" => !self.has(Feature::Lasting),
+                // With so few, a short pause needs a checkpoint, and a replica that has skipped messages must disconnect its subscribers.
+                "snapshot-catchup-entries" => !self.has(Feature::Mild),
                 "trace-memory" if self.has_service(crate::traces::SERVICE) => false,
                 // That dialogue reads traces.
                 "trace-memory" => is_traced || !self.has_service("admin-api"),
