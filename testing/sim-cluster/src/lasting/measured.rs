@@ -39,15 +39,22 @@ pub enum Measured {
 pub fn run(site: &mut Site, faults: Measured) -> anyhow::Result<()> {
     match faults {
         Measured::SlowLinks => slow_links(site),
-        Measured::StarvedLeader => measured::starved_leader_is_replaced(&site.cluster),
+        Measured::StarvedLeader => {
+            let_leaders_settle(site)?;
+            measured::starved_leader_is_replaced(&site.cluster)
+        }
         Measured::FreshFaults => fresh_faults(site),
         Measured::MachineFaults => machine_faults(site),
     }
 }
 
+/// Leaders still move to their preferred members: those of new keyspaces, and those of a member whose disk had a fault in the last 20 s.
+fn let_leaders_settle(site: &mut Site) -> anyhow::Result<()> {
+    pass(site, 22_000, 22_000)
+}
+
 fn slow_links(site: &mut Site) -> anyhow::Result<()> {
-    // The new keyspaces' leaders go to their preferred members first.
-    pass(site, 12_000, 12_000)?;
+    let_leaders_settle(site)?;
     measured::let_victim_lead(&site.cluster)?;
     checks::clients_recover(site, &[0, 1])?;
     let of_victim = disturb(site, &VICTIMS_LINKS, SLOW);
