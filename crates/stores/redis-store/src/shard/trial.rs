@@ -13,11 +13,16 @@ use std::time::Duration;
 
 use redis_machine::{Outcome, Request, StateGuard};
 use sim_hooks::{planted, reached};
+use tokio::time::timeout;
 
 use super::{Mode, Shard, traffic};
 
 /// A slower barrier means that the leader is in trouble. The request then waits for the next one as a write, with all of a write's time.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long a forecast waits for the state while entries are applied. An overloaded replica applies them without a break. The request must
+/// then wait in the log's queue, which gives each kind of write its turn, and drops those whose clients have left.
+const FORECAST_TIMEOUT: Duration = Duration::from_millis(50);
 
 impl Shard {
     /// The outcome of a request that changes nothing. `None` if it has had no effect, and must be [run](Shard::run) in the log.
@@ -26,7 +31,7 @@ impl Shard {
         if self.node().is_read_only() {
             return None;
         }
-        if !self.inspect(|state| may_change_nothing(state, request, self.read_time_ms())).await {
+        if !self.forecast(request).await {
             return None;
         }
         planted!(EmptyPopReadsStaleReplica => return self.read(request, Mode::Log).await);
@@ -44,6 +49,16 @@ impl Shard {
             traffic::record(&self.node().metrics().traffic, request);
         }
         outcome
+    }
+
+    /// As [`may_change_nothing`]. `false` if the state is not free in time.
+    async fn forecast(&self, request: &Request) -> bool {
+        let look = |state: &StateGuard<'_>| may_change_nothing(state, request, self.read_time_ms());
+        // The state is mostly free, and a timer would cost more than the forecast.
+        if let Some(state) = self.reader().try_lock() {
+            return look(&state);
+        }
+        Box::pin(timeout(FORECAST_TIMEOUT, self.inspect(look))).await.unwrap_or(false)
     }
 }
 
