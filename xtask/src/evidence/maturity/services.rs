@@ -141,7 +141,7 @@ pub const SERVICES: &[Service] = &[
     },
     Service {
         name: "Tracing",
-        readme: ["[Tracing](docs/services/tracing.md): OTLP, Grafana's Jaeger data source", "No long-term storage"],
+        readme: ["[Tracing](docs/services/tracing.md): OTLP, Jaeger's query API", "No long-term storage"],
         comparisons: &["traces/generated"],
         workloads: &["traces"],
         crates: "trace-",
