@@ -17,7 +17,7 @@ pub(crate) fn fail_over(server: &Server) -> anyhow::Result<String> {
             &installation,
             name,
             ("consul", store),
-            json!({ "ttl": 20, "loop_wait": 2, "retry_timeout": 9 }),
+            json!({ "ttl": 20, "loop_wait": 2, "retry_timeout": 9, "slots": { "pg2": { "type": "physical" } } }),
         )?;
         wait_until(&node, &format!("becomes the {role}"), || node.is(role))?;
         await_port(server, &format!("{role}.e2e"), node.sql("show port")?.parse()?)?;
@@ -25,6 +25,10 @@ pub(crate) fn fail_over(server: &Server) -> anyhow::Result<String> {
     };
     let old = start("pg1", "primary")?;
     old.sql("create table t as select 7 as n")?;
+    // A primary would create the replica's slot only in its next loop. A replica that is copied sooner logs errors, whatever its store.
+    wait_until(&old, "has the replica's slot", || {
+        old.sql("select slot_name from pg_replication_slots").is_ok_and(|names| names == "pg2")
+    })?;
     let new = start("pg2", "replica")?;
     let log = old.log();
     drop(old);

@@ -74,11 +74,11 @@ impl<'i> Node<'i> {
         endpoints: &str,
     ) -> anyhow::Result<Node<'i>> {
         // `retry_timeout` is three times the default, so that a slow machine restarts the members within it.
-        let timeouts = json!({ "ttl": 70, "loop_wait": 1, "retry_timeout": 30 });
-        Node::start_on(installation, name, ("etcd3", json!({ "hosts": endpoints })), timeouts)
+        let settings = json!({ "ttl": 70, "loop_wait": 1, "retry_timeout": 30 });
+        Node::start_on(installation, name, ("etcd3", json!({ "hosts": endpoints })), settings)
     }
 
-    /// The same with another section for its store, and other timeouts.
+    /// The same with another section for its store, and other settings for the cluster.
     ///
     /// # Errors
     /// If it cannot be started.
@@ -86,11 +86,11 @@ impl<'i> Node<'i> {
         installation: &'i Installation,
         name: &'static str,
         store: (&str, Value),
-        timeouts: Value,
+        settings: Value,
     ) -> anyhow::Result<Node<'i>> {
         let (api_port, sql_port) = free_ports(1)?[0];
         let mut node = Node { name, installation, api_port, sql_port, process: None };
-        fs::write(node.path("yml"), node.configuration(store, timeouts).to_string())?;
+        fs::write(node.path("yml"), node.configuration(store, settings).to_string())?;
         let log = File::create(node.path("log"))?;
         let mut patroni = installation.command(&installation.dir.path().join("venv/bin/python"));
         patroni.args(["-m", "patroni"]).arg(node.path("yml")).stdout(log.try_clone()?).stderr(log);
@@ -99,7 +99,7 @@ impl<'i> Node<'i> {
     }
 
     /// JSON is YAML.
-    fn configuration(&self, (section, store): (&str, Value), timeouts: Value) -> Value {
+    fn configuration(&self, (section, store): (&str, Value), settings: Value) -> Value {
         let (api, sql) = (format!("127.0.0.1:{}", self.api_port), format!("127.0.0.1:{}", self.sql_port));
         json!({
             "scope": "e2e",
@@ -108,7 +108,7 @@ impl<'i> Node<'i> {
             "restapi": { "listen": api, "connect_address": api },
             "watchdog": { "mode": "off" },
             "bootstrap": {
-                "dcs": timeouts,
+                "dcs": settings,
                 "initdb": ["no-sync"],
             },
             "postgresql": {
