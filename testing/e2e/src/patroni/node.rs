@@ -122,7 +122,8 @@ impl<'i> Node<'i> {
                     "replication": { "username": "replicator" },
                 },
                 "pg_hba": ["host all all 127.0.0.1/32 trust", "host replication all 127.0.0.1/32 trust"],
-                "basebackup": ["no-sync", { "checkpoint": "fast" }],
+                // Patroni warns if its loop runs during a copy. This one takes two loops or more, so every store's run has that warning.
+                "basebackup": ["no-sync", { "checkpoint": "fast" }, { "max-rate": "4M" }],
                 "parameters": { "unix_socket_directories": "", "fsync": "off", "shared_buffers": "16MB" },
             },
         })
