@@ -44,7 +44,7 @@ use crate::{command, tasks};
 const CAMPAIGN_MINUTES_MAX: u32 = 15;
 
 #[derive(Args)]
-#[command(group = ArgGroup::new("built").args(["althing", "plain", "programs"]).multiple(true).requires("commit"))]
+#[command(group = ArgGroup::new("built").args(["althing", "programs"]).multiple(true).requires("commit"))]
 pub struct EvidenceArgs {
     /// Only these parts [default: all that have not passed on the code that they guard]
     #[arg(value_parser = PossibleValuesParser::new(Part::all().map(Part::name)))]
@@ -55,10 +55,7 @@ pub struct EvidenceArgs {
     /// Test this optimised build, instead of making the package's binary
     #[arg(long, value_name = "FILE")]
     althing: Option<PathBuf>,
-    /// Compare the benchmarks with this plain build of the same commit, instead of running `cargo build --release`
-    #[arg(long, value_name = "FILE")]
-    plain: Option<PathBuf>,
-    /// Build nothing, and take althing, althing-plain, e2e, sim-cluster, nemesis, bench and stock-client from here, as far as they are needed
+    /// Build nothing, and take althing, e2e, sim-cluster, nemesis, bench and stock-client from here, as far as they are needed
     #[arg(long, value_name = "DIR")]
     programs: Option<PathBuf>,
     /// The commit that the given althing was built from; for the parts `cluster` and `cluster/marks`, the given sim-cluster
@@ -114,12 +111,11 @@ pub fn run(args: &EvidenceArgs) -> anyhow::Result<()> {
     // All at once: a missing program must not replace a result, and a build must not disturb a measurement.
     for part in &parts {
         part.programs().into_iter().try_for_each(|program| programs.provide(program))?;
-        for server in [Program::Althing, Program::Plain].into_iter().filter(|it| part.programs().contains(it))
-        {
+        if !part.is_check() && part.server() == Program::Althing {
             ensure!(
-                part.is_check() || programs.identity(server)?.build != "development",
+                programs.identity(Program::Althing)?.build != "development",
                 "{} is a development build, and the part {} is of what ships",
-                programs.path(server).display(),
+                programs.path(Program::Althing).display(),
                 part.name()
             );
         }
@@ -158,7 +154,6 @@ pub fn run_row(row: &'static Row) -> anyhow::Result<()> {
         parts,
         maturity: false,
         althing: None,
-        plain: None,
         programs: None,
         commit: None,
         minutes: CAMPAIGN_MINUTES_MAX,
@@ -291,7 +286,7 @@ impl Part {
         let drivers: &[Program] = match self.method {
             Method::Suite(suite) => suite.programs(),
             Method::Campaign(campaigns::Runner::Nemesis) => &[Program::Nemesis],
-            Method::Benchmarks => &[Program::Plain, Program::Bench, Program::StockClient],
+            Method::Benchmarks => &[Program::Bench, Program::StockClient],
             Method::Check => &Vec::from_iter(checks::driver_of(self.row)),
             Method::Campaign(_) | Method::Comparison => &[],
         };
@@ -319,9 +314,7 @@ fn benchmarks(programs: &Programs, commit: &str) -> anyhow::Result<Outcome> {
     command::run(
         tasks::bench_command(programs.path(Program::Bench))?
             .args(["peers", "--save", "--commit", abbreviated(commit), "--althing"])
-            .arg(programs.path(Program::Althing))
-            .arg("--baseline")
-            .arg(programs.path(Program::Plain)),
+            .arg(programs.path(Program::Althing)),
     )?;
     Ok(Outcome { has_passed: true, ..Outcome::default() })
 }
@@ -348,8 +341,6 @@ mod tests {
             ("limits/etcd --programs p --commit c", true),
             ("--maturity kazoo", false),
             ("--althing a", false),
-            ("benchmarks --althing a --plain b --commit c", true),
-            ("--plain b", false),
             ("--programs p", false),
             ("--commit c", false),
             ("--minutes 16", false),

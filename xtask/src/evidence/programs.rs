@@ -18,8 +18,6 @@ const SOURCES: [&str; 6] = ["--", ".", ":!docs", ":!README.md", ":!reliability",
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Program {
     Althing,
-    /// The server as `cargo install` builds it, without a profile: the benchmarks' baseline.
-    Plain,
     E2e,
     SimCluster,
     Nemesis,
@@ -31,7 +29,6 @@ pub enum Program {
 /// Those that were given, and those that have been built.
 pub struct Programs {
     althing: Option<PathBuf>,
-    plain: Option<PathBuf>,
     directory: Option<PathBuf>,
     /// Of those that were given, in full.
     commit: Option<String>,
@@ -56,7 +53,6 @@ impl Programs {
         };
         Ok(Programs {
             althing: args.althing.clone(),
-            plain: args.plain.clone(),
             directory: args.programs.clone(),
             commit: args.commit.as_ref().map(resolve).transpose()?,
             provided: BTreeMap::new(),
@@ -66,23 +62,14 @@ impl Programs {
     /// Finds or builds a program.
     ///
     /// # Errors
-    /// It is not where it was said to be, the build fails, or the baseline is the wrong kind of build.
+    /// It is not where it was said to be, or the build fails.
     pub fn provide(&mut self, program: Program) -> anyhow::Result<()> {
         if self.provided.contains_key(&program) {
             return Ok(());
         }
-        ensure!(
-            program != Program::Plain || self.commit(program)? == self.commit(Program::Althing)?,
-            "the benchmarks compare two builds of one commit: give both --althing and --plain"
-        );
         let path = self.given(program).map_or_else(|| program.build(), Ok)?;
         ensure!(path.is_file(), "there is no program at {}", path.display());
         self.provided.insert(program, path.canonicalize()?);
-        ensure!(
-            program != Program::Plain || self.identity(program)?.build != "profile-guided",
-            "{} is profile-guided, and the baseline is the plain build",
-            path.display()
-        );
         Ok(())
     }
 
@@ -121,12 +108,10 @@ impl Programs {
     }
 
     fn given(&self, program: Program) -> Option<PathBuf> {
-        let file = match program {
-            Program::Althing => self.althing.clone(),
-            Program::Plain => self.plain.clone(),
-            _ => None,
-        };
-        file.or_else(|| Some(self.directory.as_ref()?.join(program.name())))
+        if program == Program::Althing && self.althing.is_some() {
+            return self.althing.clone();
+        }
+        Some(self.directory.as_ref()?.join(program.name()))
     }
 }
 
@@ -134,7 +119,6 @@ impl Program {
     fn name(self) -> &'static str {
         match self {
             Program::Althing => "althing",
-            Program::Plain => "althing-plain",
             Program::E2e => "e2e",
             Program::SimCluster => "sim-cluster",
             Program::Nemesis => "nemesis",
@@ -146,7 +130,6 @@ impl Program {
     fn build(self) -> anyhow::Result<PathBuf> {
         match self {
             Program::Althing => builds::DIST.built(),
-            Program::Plain => builds::RELEASE.built(),
             Program::E2e => builds::E2E.built(),
             Program::SimCluster => builds::SIM_CLUSTER.built(),
             Program::Nemesis => builds::NEMESIS.built(),
