@@ -521,10 +521,6 @@ mod tests {
     fn every_headline_has_a_saved_row() {
         let saved = Results::load().unwrap();
         for caption in SAME_GUARANTEE.iter().chain(ASYNCHRONOUS_REPLICAS) {
-            // The part `replica-disks` is newer than release 0.8.0.
-            if saved.build.version == "0.8.0" && caption.workload == replica_disks::WORKLOAD {
-                continue;
-            }
             assert!(saved.rows.iter().any(|row| caption.describes(row)), "{}", caption.text);
         }
     }
