@@ -6,7 +6,7 @@ use std::process::{Command, ExitStatus};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use rustix::process::Signal;
 use tempfile::TempDir;
 use tls::testing::Authority;
@@ -122,6 +122,17 @@ impl Cluster {
             self.exit_status(index)?.map_or(Ok(None), |status| bail!("it ended with {status}"))
         });
         served.map_err(|error| self.failure(index, &error))
+    }
+
+    /// Waits until all members are ready. A healthy member may still be loading its other keyspaces, and refuses their clients.
+    pub fn wait_until_ready(&self) -> anyhow::Result<()> {
+        self.nodes.iter().try_for_each(|node| {
+            wait::eventually(|| {
+                let answer = http::get(node.address("default"), "/readyz")?;
+                ensure!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+                Ok(())
+            })
+        })
     }
 
     /// Sends a signal to a member that runs.

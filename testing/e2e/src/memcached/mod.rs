@@ -52,7 +52,7 @@ pub fn run(althing: &Althing, options: &MemcachedOptions) -> anyhow::Result<()> 
     script("write", ports[2], 2)?;
     (1..ports.len()).try_for_each(|index| cache.stop(index, Signal::KILL).map(drop))?;
     cache.restart(&cache.all())?;
-    wait_until_ready(&cache)?;
+    cache.wait_until_ready()?;
     script("check", ports[0], 2)?;
     println!(
         "pymemcache finds its items, flags and CAS values after one member was killed, and after all were"
@@ -111,19 +111,8 @@ pub(crate) fn client(phase: &str, port: u16) -> anyhow::Result<Command> {
 
 fn start(althing: &Althing, members: usize) -> anyhow::Result<Cluster> {
     let cluster = Cluster::plan(althing, members)?.with_ports(&["memcached"])?.started()?;
-    wait_until_ready(&cluster)?;
+    cluster.wait_until_ready()?;
     Ok(cluster)
-}
-
-/// A member is healthy before it has opened its cache, and refuses memcached's clients until it is ready.
-fn wait_until_ready(cluster: &Cluster) -> anyhow::Result<()> {
-    cluster.nodes.iter().try_for_each(|node| {
-        cluster::wait::eventually(|| {
-            let answer = cluster::http::get(node.address("default"), "/readyz")?;
-            ensure!(answer.starts_with("HTTP/1.1 200"), "{answer}");
-            Ok(())
-        })
-    })
 }
 
 fn memccapable(port: u16) -> anyhow::Result<()> {

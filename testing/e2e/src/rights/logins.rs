@@ -44,6 +44,7 @@ fn log_out(cluster: &mut Cluster) -> anyhow::Result<()> {
 
     cluster.kill(&[0])?;
     cluster.restart(&[0])?;
+    cluster.wait_until_ready()?;
     expect(cluster, &kept, "GET /althing/v1/dashboard/keys", 200)?;
     ensure!(statuses(cluster, &ended)? == [401; 3], "a restart has revived the login");
     println!("rights: logging out ends that login on every member, and no other");
