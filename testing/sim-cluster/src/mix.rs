@@ -186,8 +186,8 @@ impl Mix {
         let needed = match lasting {
             Some(fault) => fault.services(),
             None if mix.has(Mild) => &[mild::SERVICE],
-            // Without a placed keyspace, a death moves only a vote.
-            None if mix.has(Attrition) && options.draws_services() => &["placed-etcd"],
+            // Without a placed keyspace, a cluster has no replica to move, and may declare no member dead.
+            None if mix.has(Attrition) => &["placed-etcd"],
             None => &[],
         };
         let draws_many = !is_small

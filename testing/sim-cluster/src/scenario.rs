@@ -36,7 +36,8 @@ const DETECTION_LIMIT: Duration = Duration::from_secs(9);
 /// Besides its schedule, a run takes no longer than this.
 const LENGTH_MAX: Duration = Duration::from_secs(900);
 /// Buggify points can depose every leader within a second. They stop if the set-up takes this long, since its steps have time limits.
-const BUGGIFIED_START_MAX: Duration = Duration::from_secs(90);
+/// They also stop if the faults take this much longer than their schedule: a mirror's first copy begins again with each new leader.
+const BUGGIFIED_DELAY_MAX: Duration = Duration::from_secs(90);
 const POLL: Duration = Duration::from_millis(100);
 const KEY: &str = "c2ltdWxhdGVkLWNsdXN0ZXItZGF0YS1rZXktMDAwMDE=";
 pub const ROOT: &str = "root:simulated";
@@ -47,7 +48,8 @@ pub fn run(setup: Setup, schedule: Schedule, stop_after: Option<Duration>) -> Re
     let faults_began = &*Box::leak(Box::new(OnceLock::<Duration>::new()));
     let has_stopped =
         || faults_began.get().zip(stop_after).is_some_and(|(began, limit)| sim_env::now() - *began >= limit);
-    let limit = schedule.end().since(Time(0)) + LENGTH_MAX;
+    let scheduled = schedule.end().since(Time(0));
+    let limit = scheduled + LENGTH_MAX;
     let scenario = std::thread::spawn(move || match Site::new(setup) {
         Ok(mut site) => {
             let outcome = phases(&mut site, schedule, faults_began);
@@ -60,7 +62,8 @@ pub fn run(setup: Setup, schedule: Schedule, stop_after: Option<Duration>) -> Re
     });
     while !scenario.is_finished() && journal::failure().is_none() && !has_stopped() {
         std::thread::sleep(POLL);
-        if faults_began.get().is_none() && sim_env::now() > BUGGIFIED_START_MAX {
+        let due = faults_began.get().map_or(Duration::ZERO, |began| *began + scheduled);
+        if sim_env::now() > due + BUGGIFIED_DELAY_MAX {
             sim_hooks::simulated::rest_buggify();
         }
         if sim_env::now() > limit {

@@ -109,6 +109,10 @@ impl Setup {
             },
             mix,
         };
+        // In small parts, the large Redis request of the checks would wait for the slow disk dozens of times, as only a huge one does in production.
+        if setup.has(Feature::Lasting) && Lasting::of(seed) == Lasting::SlowDisk {
+            setup.knobs.remove("redis_store::link::parts::WHOLE_BYTES_MAX");
+        }
         // Only the feature turns this knob, because the run must then finalize.
         setup.knobs.remove(upgrade::KNOB);
         if setup.has(Feature::Upgrade) {

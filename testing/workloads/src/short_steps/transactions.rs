@@ -39,7 +39,7 @@ pub(super) fn repeat_ids(turn: &Turn<'_>) -> anyhow::Result<()> {
         if let Some(first) = outcomes.insert(step.id, has_committed) {
             require(has_committed == first, &format!("a repeated id has another outcome: {answer}"))?;
         } else if step.expected.is_none_or(|expected| value == Some(expected)) {
-            require(answer["reason"]["kind"] != "rejected", &format!("a check that holds fails: {answer}"))?;
+            require(!has_failed_check(&answer), &format!("a check that holds fails: {answer}"))?;
             value = if has_committed { Some(step.value) } else { value };
         } else {
             require(!has_committed, &format!("{} commits, although its check fails", step.id))?;
@@ -53,7 +53,13 @@ pub(super) fn repeat_ids(turn: &Turn<'_>) -> anyhow::Result<()> {
     let put = json!({ "key": kv::encode(&format!("{}/key", turn.name)), "value": kv::encode("plain") });
     net::json(turn.there, "POST /v3/kv/put", &put)?;
     let answer = submit(turn, &Step { id: "last", expected: Some("plain"), value: "e" })?;
-    require(answer["reason"]["kind"] != "rejected", &format!("a check misses a plain write: {answer}"))
+    require(!has_failed_check(&answer), &format!("a check misses a plain write: {answer}"))
+}
+
+/// A write is also rejected while a member's disk is full, which the faults of disks cause.
+fn has_failed_check(answer: &Value) -> bool {
+    let reason = &answer["reason"];
+    reason["kind"] == "rejected" && reason["message"] != "keyspace default: the keyspace exceeds its quota"
 }
 
 /// Repeats the request at one member after the other, until its outcome is known.
