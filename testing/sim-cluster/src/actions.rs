@@ -12,6 +12,7 @@ use workloads::services::SHARDED;
 
 use crate::forks::MemberCopy;
 use crate::mix::Feature;
+use crate::services::CACHE;
 use crate::setup::Setup;
 use crate::site::{Lane, Site};
 use crate::{damage, failing_requests, journal, mild};
@@ -51,7 +52,7 @@ pub const ACTIONS: &[Action] = &[
     disruptive("grow", 2, can_add, grow),
     disruptive("replace", 2, can_remove, replace),
     disruptive("replace-dead", 2, can_remove, replace_dead),
-    disruptive("replace-all", 1, can_remove, replace_all),
+    disruptive("replace-all", 1, can_replace_all, replace_all),
     disruptive("learner", 1, can_remove, learner),
     disruptive("damage", 3, can_damage, damage::any_replica),
     disruptive("clone", 2, |_| true, clone),
@@ -100,6 +101,11 @@ pub fn can_damage(setup: &Setup) -> bool {
 /// Whether the cluster can do without one of its members.
 fn can_remove(setup: &Setup) -> bool {
     can_add(setup) && (setup.members > 3 || !setup.mix.services.iter().any(|it| it.needs_three_members()))
+}
+
+/// The full cache takes 40 s over the slowest link, so a copy for each member would outlast the operator's time limit.
+fn can_replace_all(setup: &Setup) -> bool {
+    can_remove(setup) && !(setup.has_service(CACHE) && setup.has(Feature::LinkRates))
 }
 
 fn can_add_replica(setup: &Setup) -> bool {

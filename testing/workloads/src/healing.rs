@@ -31,7 +31,8 @@ pub fn hosts(admin: &Client) -> anyhow::Result<Vec<String>> {
 pub fn check_healed(admin: &Client, cluster: &Cluster) -> anyhow::Result<()> {
     check_placement(admin, cluster)?;
     // The catalog is not taken at its word: `can-stop` counts the votes that the replicas really have.
-    let can_stop = |node| admin.run(&format!("members can-stop {}", cluster.name(node))).map(drop);
+    // It waits, because it rightly refuses for a moment whenever a workload creates, moves or deletes a keyspace.
+    let can_stop = |node| admin.run(&format!("members can-stop {} --wait 15s", cluster.name(node))).map(drop);
     cluster.running().into_iter().try_for_each(can_stop)
 }
 
