@@ -22,8 +22,8 @@ const LONG_SCRIPT: &str = "redis.call('incr', 'a') for i = 1, 1000000 do end red
 const SLOW_SYNC: Duration = Duration::from_millis(1500);
 /// Less than the rest of a hold that nobody ends.
 const WRITE_LIMIT: Duration = Duration::from_millis(1200);
-/// A leader without followers has stepped down by then, and does not call itself cut off yet.
-const SHORT_ELECTION: Duration = Duration::from_secs(3);
+/// A leader without followers has stepped down by then. It does not call itself cut off yet, even if the next election takes two rounds.
+const SHORT_ELECTION: Duration = Duration::from_secs(2);
 /// Longer than a request may take, so the member closes the connections itself.
 const LONG_ELECTION: Duration = Duration::from_secs(20);
 
