@@ -173,7 +173,8 @@ impl<'a> Connection<'a> {
             if self.session.has_newer_layout() {
                 Box::pin(moves::follow_layout(&mut self.session)).await;
             }
-            if was_blocked && !self.driver.input().is_empty() {
+            // A wait whose time was up can have been served before this round.
+            if (was_blocked || self.session.unsent_pop.is_some()) && !self.driver.input().is_empty() {
                 self.send_early().await;
             }
             self.run_commands().await?;
@@ -269,6 +270,7 @@ impl<'a> Connection<'a> {
                 self.flush().await?;
                 start += lookahead::settle(&mut self.session);
                 if self.count_buffers() {
+                    self.put_back_if_left().await;
                     Box::pin(self.drain(0)).await?;
                 }
                 if start < self.driver.input().len() {
@@ -500,7 +502,8 @@ impl<'a> Connection<'a> {
     /// Sends as much as the socket takes at once. A popped element must not wait for the commands behind its pop: a stop could end the
     /// connection before they finish.
     async fn send_early(&mut self) {
-        // Those commands run also if the client has left, and the next write meets the error again.
+        self.put_back_if_left().await;
+        // Unless an element has gone back, those commands run also if the client has left, and the next write meets the error again.
         _ = poll_fn(|cx| Poll::Ready(self.poll_write(cx))).await;
     }
 

@@ -16,7 +16,7 @@ use crate::meter::Ending;
 use crate::pipeline::Step;
 use crate::recording::{self, record_batch, record_wait};
 use crate::session::{Blocked, Session, WaitPlace, Watches};
-use crate::unsent_pop::{self, UnsentPop};
+use crate::unsent_pop::{self, Source, Undo, UnsentPop};
 use crate::{commands, invalidations, local_reads, lookahead, moves, pop_in_doubt, sentinel};
 
 /// Longer timeouts are the same as none.
@@ -75,12 +75,12 @@ pub(crate) async fn flush(session: &mut Session) {
                 Box::pin(finish_last_step(session, shard, &mut outcome)).await;
             }
             let trace = recording::end_span(session, &mut span, Replies::of(&outcome));
-            let pop_reply_len = slow_pop_reply_len(session, &outcome);
+            let undoings = if has_pop { undoings_of_slow_pops(session, &outcome) } else { Vec::new() };
+            let start = session.out.bytes.len();
             deliver(session, shard, outcome, trace);
-            if let Some(len) = pop_reply_len {
-                let end = session.out.bytes.len();
-                let command = last_command(&session.pipeline.commands);
-                session.unsent_pop = Some(UnsentPop { command, reply: end - len..end });
+            if !undoings.is_empty() {
+                let replies = start..session.out.bytes.len();
+                session.unsent_pop = Some(UnsentPop { source: Source::Batch(undoings), replies });
             }
         }
         Err(failure) => fail_traced(session, failure, span, None),
@@ -88,19 +88,19 @@ pub(crate) async fn flush(session: &mut Session) {
     session.pipeline.clear();
 }
 
-/// The length of the pipeline's last reply, if that ends the output, and is of a pop whose client has had time to leave.
-fn slow_pop_reply_len(session: &Session, outcome: &Outcome) -> Option<usize> {
+/// What would undo the pipeline's pops, if their client has had time to leave, and their replies can be withheld.
+fn undoings_of_slow_pops(session: &Session, outcome: &Outcome) -> Vec<Undo> {
     let pipeline = &session.pipeline;
-    let last = pipeline.steps.last().filter(|_| pipeline.is_sealed)?;
-    let is_last_reply = !last.is_muted
+    let is_slow = RoundTime::now().since(session.round) >= unsent_pop::PROMPT_MAX;
+    // Invalidations and values that are sent by reference do not lie in the output alone. A muted pop has asked to lose its element.
+    let can_be_withheld = is_slow
         && !session.tracking.is_on
-        && pipeline.interjections.last().is_none_or(|(steps, _)| *steps < pipeline.steps.len());
-    let has_popped = unsent_pop::is_pop(last.spec) && outcome.blocked_ms.is_none();
-    if !(is_last_reply && has_popped) || RoundTime::now().since(session.round) < unsent_pop::PROMPT_MAX {
-        return None;
+        && outcome.large_values.is_none()
+        && !pipeline.steps.iter().any(|step| step.is_muted && unsent_pop::is_pop(step.spec));
+    if !can_be_withheld {
+        return Vec::new();
     }
-    let start = outcome.ends.iter().nth_back(1).copied().unwrap_or(0);
-    Some(outcome.ends.last()? - start)
+    pop_in_doubt::undoings(&pipeline.commands, session.db, outcome, None)
 }
 
 /// Runs a pipeline that changes nothing and writes its replies, without waiting. Returns `false` if it needs [`flush`] instead.
@@ -408,7 +408,8 @@ pub(crate) fn finish_wait(session: &mut Session, reply: &[u8]) {
         invalidations::repeat_after_wait(session, &blocked);
     }
     if !blocked.is_muted && unsent_pop::is_pop(blocked.spec) {
-        session.unsent_pop = Some(UnsentPop { command: blocked.command, reply: start..start + reply.len() });
+        let replies = start..start + reply.len();
+        session.unsent_pop = Some(UnsentPop { source: Source::Wait(blocked.command), replies });
     }
     if session.tracking.is_on {
         session.hub.await_invalidations();

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use keyspaces::GroupId;
 use redis_machine::args::{database_index, is};
-use redis_machine::{Batch, Cursor, Outcome, table};
+use redis_machine::{Commands, Cursor, Outcome, table};
 use redis_store::{OutcomeWatch, Outcomes};
 use sim_hooks::{planted, reached};
 
@@ -71,17 +71,17 @@ pub(crate) async fn put_back(session: &mut Session, served: Option<&[u8]>) {
         return;
     };
     // The last one first, which restores their order.
-    for undo in undoings(&batch, &outcome, served).into_iter().rev() {
+    for undo in undoings(&batch.commands, batch.db, &outcome, served).into_iter().rev() {
         reached!("an element goes back after its pop was in doubt");
         unsent_pop::restore(session, undo).await;
     }
 }
 
-/// One for each blocking pop of `batch` that has taken something. In a transaction no command blocks, so those are left alone.
-fn undoings(batch: &Batch, outcome: &Outcome, served: Option<&[u8]>) -> Vec<Undo> {
-    let (mut cursor, mut args) = (batch.commands.cursor(), Vec::new());
+/// One for each blocking pop of a batch, which began in `db`, that has taken something. In a transaction no command blocks, so those are left alone.
+pub(crate) fn undoings(commands: &Commands, db: u8, outcome: &Outcome, served: Option<&[u8]>) -> Vec<Undo> {
+    let (mut cursor, mut args) = (commands.cursor(), Vec::new());
     let mut undoings = Vec::new();
-    let mut db = Some(batch.db);
+    let mut db = Some(db);
     let mut start = 0;
     for (count, end) in (1..).zip(&outcome.ends) {
         let waits = outcome.blocked_ms.is_some() && count == outcome.ends.len();
@@ -114,6 +114,8 @@ fn selects(mut commands: Cursor<'_>) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use redis_machine::Batch;
+
     use super::*;
 
     #[test]
@@ -133,7 +135,7 @@ mod tests {
         }
         let first = || Undo::of(1, &words("blpop q 0"), &popped("a")).unwrap();
         let second = Undo::of(2, &words("brpop q 0"), &popped("b")).unwrap();
-        assert_eq!(undoings(&batch, &outcome, None), [first()]);
-        assert_eq!(undoings(&batch, &outcome, Some(&popped("b"))), [first(), second]);
+        assert_eq!(undoings(&batch.commands, batch.db, &outcome, None), [first()]);
+        assert_eq!(undoings(&batch.commands, batch.db, &outcome, Some(&popped("b"))), [first(), second]);
     }
 }

@@ -26,12 +26,21 @@ pub(crate) const PROMPT_MAX: Duration = Duration::from_millis(50);
 const PUT_BACK_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A pop whose reply is in the session's output, and has not been offered to the socket.
+/// Pops whose replies are in the session's output, and have not been offered to the socket.
 #[derive(Debug)]
 pub(crate) struct UnsentPop {
-    pub(crate) command: Commands,
-    /// Where its reply lies in the output.
-    pub(crate) reply: std::ops::Range<usize>,
+    pub(crate) source: Source,
+    /// Where the replies lie in the output.
+    pub(crate) replies: std::ops::Range<usize>,
+}
+
+/// What has written those replies.
+#[derive(Debug)]
+pub(crate) enum Source {
+    /// This command has waited, and was served.
+    Wait(Commands),
+    /// A batch, whose pops these undo. Its other replies are withheld with theirs.
+    Batch(Vec<Undo>),
 }
 
 /// The write that restores what a pop has taken.
@@ -55,21 +64,32 @@ pub(crate) fn is_pop(spec: &Spec) -> bool {
     matches!(spec.name, "blpop" | "brpop" | "blmpop" | "bzpopmin" | "bzpopmax" | "bzmpop")
 }
 
-/// Call it once the client has closed the connection. It takes the reply of the session's unsent pop out of the output, and undoes the pop.
+/// Call it once the client has closed the connection. It takes the replies of the session's unsent pops out of the output, and undoes the pops.
 pub(crate) async fn put_back(session: &mut Session) {
-    let Some(UnsentPop { command, reply }) = session.unsent_pop.take() else { return };
+    let Some(UnsentPop { source, replies }) = session.unsent_pop.take() else { return };
     planted!(UnsentPopIsLost => return);
-    // Without this reply, the client would take a later one for it.
-    if reply.end != session.out.bytes.len() {
+    // Without these replies, the client would take a later one for them.
+    if replies.end != session.out.bytes.len() {
         return;
     }
-    let mut args = Vec::new();
-    command.cursor().read(&mut args);
-    let Some(undo) = Undo::of(session.db, &args, &session.out.bytes[reply.clone()]) else { return };
+    let undoings = match source {
+        Source::Wait(command) => {
+            let mut args = Vec::new();
+            command.cursor().read(&mut args);
+            Vec::from_iter(Undo::of(session.db, &args, &session.out.bytes[replies.clone()]))
+        }
+        Source::Batch(undoings) => undoings,
+    };
+    if undoings.is_empty() {
+        return;
+    }
     reached!("an element goes back because its client has left");
-    session.out.bytes.truncate(reply.start);
+    session.out.bytes.truncate(replies.start);
     session.is_closing = true;
-    restore(session, undo).await;
+    // The last one first, which restores their order.
+    for undo in undoings.into_iter().rev() {
+        restore(session, undo).await;
+    }
 }
 
 /// Runs the write at most once. It waits for a leader for as long as the port is open.

@@ -39,6 +39,7 @@ pub fn check(site: &mut Site) -> anyhow::Result<String> {
     }
     leave_while_served(site)?;
     leave_while_popping(site)?;
+    leave_behind_a_pop(site)?;
     leave_without_leader(site)?;
     write_unanswered_while_cut_off(site)?;
     leases::read_after_pause(site, KEYSPACE, &|port, key, value| {
@@ -91,6 +92,28 @@ fn leave_while_popping(site: &Site) -> anyhow::Result<()> {
         let found = producer.call(read)?;
         ensure!(found == expected, "after its worker had left, {read} is {found:?} instead of {expected:?}");
     }
+    Ok(())
+}
+
+/// Workers leave with a write pipelined behind their pops. One has found its jobs, and the other's time is up while its job is in the log.
+fn leave_behind_a_pop(site: &Site) -> anyhow::Result<()> {
+    let port = site.cluster.addresses(KEYSPACE)[0];
+    let mut producer = net::redis(port)?;
+    let mut workers = [net::connect(port)?, net::connect(port)?];
+    producer.call("rpush ready a b c")?;
+    let timeout = 6 * ARRIVAL;
+    workers[0].write_all(format!("blpop late {}\r\nset behind 1\r\n", timeout.as_secs_f64()).as_bytes())?;
+    sleep(timeout - ARRIVAL);
+    with_slow_disks(site, &site.cluster.running(), 5 * ARRIVAL, || {
+        producer.send_lines(&["lpush late job"])?;
+        workers[1].write_all(b"blpop ready 0\r\nblpop ready 0\r\nset behind 1\r\nllen ready\r\n")?;
+        sleep(3 * ARRIVAL);
+        drop(workers);
+        producer.read_text()
+    })?;
+    sleep(Duration::from_secs(3));
+    let lists = [producer.call("lrange late 0 -1")?, producer.call("lrange ready 0 -1")?];
+    ensure!(lists == ["job", "a b c"], "after workers with pipelines had left, their lists are {lists:?}");
     Ok(())
 }
 
