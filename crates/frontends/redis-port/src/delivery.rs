@@ -59,8 +59,10 @@ pub(crate) async fn flush(session: &mut Session) {
     let mut span = recording::span_of_batch(&session.pipeline.steps);
     let pipeline = &session.pipeline;
     let has_pop = pipeline.is_sealed && pipeline.steps.iter().any(|step| unsent_pop::is_pop(step.spec));
+    // A client that has turned its replies off has asked to lose the element.
+    let is_muted =
+        has_pop && pipeline.steps.iter().any(|step| step.is_muted && unsent_pop::is_pop(step.spec));
     if has_pop {
-        let is_muted = pipeline.steps.iter().any(|step| step.is_muted && unsent_pop::is_pop(step.spec));
         pop_in_doubt::begin(session, shard, is_muted);
     }
     let mut commands = std::mem::take(&mut session.pipeline.commands);
@@ -75,7 +77,8 @@ pub(crate) async fn flush(session: &mut Session) {
                 Box::pin(finish_last_step(session, shard, &mut outcome)).await;
             }
             let trace = recording::end_span(session, &mut span, Replies::of(&outcome));
-            let undoings = if has_pop { undoings_of_slow_pops(session, &outcome) } else { Vec::new() };
+            let undoings =
+                if has_pop && !is_muted { undoings_of_slow_pops(session, &outcome) } else { Vec::new() };
             let start = session.out.bytes.len();
             deliver(session, shard, outcome, trace);
             if !undoings.is_empty() {
@@ -90,17 +93,12 @@ pub(crate) async fn flush(session: &mut Session) {
 
 /// What would undo the pipeline's pops, if their client has had time to leave, and their replies can be withheld.
 fn undoings_of_slow_pops(session: &Session, outcome: &Outcome) -> Vec<Undo> {
-    let pipeline = &session.pipeline;
-    let is_slow = RoundTime::now().since(session.round) >= unsent_pop::PROMPT_MAX;
-    // Invalidations and values that are sent by reference do not lie in the output alone. A muted pop has asked to lose its element.
-    let can_be_withheld = is_slow
-        && !session.tracking.is_on
-        && outcome.large_values.is_none()
-        && !pipeline.steps.iter().any(|step| step.is_muted && unsent_pop::is_pop(step.spec));
-    if !can_be_withheld {
+    let is_prompt = RoundTime::now().since(session.round) < unsent_pop::PROMPT_MAX;
+    // Invalidations and values that are sent by reference do not lie in the output alone.
+    if is_prompt || session.tracking.is_on || outcome.large_values.is_some() {
         return Vec::new();
     }
-    pop_in_doubt::undoings(&pipeline.commands, session.db, outcome, None)
+    pop_in_doubt::undoings(&session.pipeline.commands, session.db, outcome, None)
 }
 
 /// Runs a pipeline that changes nothing and writes its replies, without waiting. Returns `false` if it needs [`flush`] instead.

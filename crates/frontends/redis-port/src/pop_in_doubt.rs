@@ -79,7 +79,8 @@ pub(crate) async fn put_back(session: &mut Session, served: Option<&[u8]>) {
 
 /// One for each blocking pop of a batch, which began in `db`, that has taken something. In a transaction no command blocks, so those are left alone.
 pub(crate) fn undoings(commands: &Commands, db: u8, outcome: &Outcome, served: Option<&[u8]>) -> Vec<Undo> {
-    let (mut cursor, mut args) = (commands.cursor(), Vec::new());
+    let mut cursor = commands.cursor();
+    let mut args = Vec::new();
     let mut undoings = Vec::new();
     let mut db = Some(db);
     let mut start = 0;

@@ -73,9 +73,11 @@ impl From<StoreError> for ApiError {
             }
             StoreError::Refused(KvError::Auth(_)) => ApiError::denied(error),
             StoreError::Refused(KvError::LeaseNotFound) => ApiError::not_found(error),
-            StoreError::Refused(KvError::NoSpace) => {
-                ApiError::new(StatusCode::INSUFFICIENT_STORAGE, "no_space", "the keyspace exceeds its quota")
-            }
+            StoreError::Refused(KvError::NoSpace) => ApiError::new(
+                StatusCode::INSUFFICIENT_STORAGE,
+                "no_space",
+                "the keyspace exceeds its quota, or a member's disk is nearly full",
+            ),
             StoreError::Refused(KvError::Corrupt | KvError::Locked) | StoreError::Unavailable(_) => {
                 ApiError::unavailable(error)
             }

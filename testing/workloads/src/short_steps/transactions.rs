@@ -59,7 +59,9 @@ pub(super) fn repeat_ids(turn: &Turn<'_>) -> anyhow::Result<()> {
 /// A write is also rejected while a member's disk is full, which the faults of disks cause.
 fn has_failed_check(answer: &Value) -> bool {
     let reason = &answer["reason"];
-    reason["kind"] == "rejected" && reason["message"] != "keyspace default: the keyspace exceeds its quota"
+    let lacks_space =
+        reason["message"].as_str().is_some_and(|it| it.ends_with("a member's disk is nearly full"));
+    reason["kind"] == "rejected" && !lacks_space
 }
 
 /// Repeats the request at one member after the other, until its outcome is known.

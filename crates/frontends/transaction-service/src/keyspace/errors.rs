@@ -9,7 +9,10 @@ pub(super) fn of_store(error: StoreError) -> BranchError {
         StoreError::Refused(KvError::Auth(_)) => ErrorKind::Forbidden,
         StoreError::Refused(KvError::Locked) => ErrorKind::Conflict,
         StoreError::Refused(KvError::NoSpace) | StoreError::ShareFull(_) => {
-            return BranchError::new(ErrorKind::Rejected, "the keyspace exceeds its quota");
+            return BranchError::new(
+                ErrorKind::Rejected,
+                "the keyspace exceeds its quota, or a member's disk is nearly full",
+            );
         }
         StoreError::Refused(KvError::Corrupt) | StoreError::Unavailable(_) | StoreError::Unknown => {
             ErrorKind::Unavailable
