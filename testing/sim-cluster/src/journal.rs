@@ -7,6 +7,7 @@ use std::io::{BufWriter, Write as _};
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
 use std::sync::{Mutex, MutexGuard, OnceLock};
+use std::time::Duration;
 
 use event_schema::{Details, Header, Kind, Recorder, Stamp};
 use sim_env::Machine;
@@ -25,6 +26,9 @@ use crate::setup::Setup;
 /// Nothing may block while it holds this lock, since its process could be killed then.
 static JOURNAL: Mutex<Journal> =
     Mutex::new(Journal { events: Vec::new(), faults: String::new(), leader: None, failure: None });
+
+/// When members have installed checkpoints, since [`take_installations`] was called.
+static INSTALLATIONS: Mutex<Vec<Duration>> = Mutex::new(Vec::new());
 
 /// The real standard error. In a simulated process, descriptor 2 is captured.
 static OUTPUT: OnceLock<File> = OnceLock::new();
@@ -89,6 +93,11 @@ pub fn has_logged(ip: Ipv4Addr, text: &str) -> bool {
     let journal = journal();
     let own = journal.events.iter().rev().filter(|(_, place, ..)| *place == node);
     own.take_while(|(_, _, kind, _)| *kind != Kind::Restart).any(|(.., line)| line.contains(text))
+}
+
+/// The simulated times at which members have installed checkpoints since the last call.
+pub fn take_installations() -> Vec<Duration> {
+    std::mem::take(&mut lock(&INSTALLATIONS))
 }
 
 /// The faults of the schedule that have begun.
@@ -166,6 +175,10 @@ impl<S: Subscriber> Layer<S> for MemberLogs {
         }
         if let Some(machine) = Machine::current() {
             outages::note_log(machine.ip(), &text);
+        }
+        if text.starts_with("installed a checkpoint from a peer") {
+            let now = sim_env::now();
+            lock(&INSTALLATIONS).push(now);
         }
         // The operator would otherwise wait for such a mirror until the run's time is out.
         if text.contains("cannot apply what the source has sent") {

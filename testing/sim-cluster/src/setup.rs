@@ -130,6 +130,11 @@ impl Setup {
         self.mix.services.iter().any(|service| service.name == name)
     }
 
+    /// Whether a replica that is only a few entries behind can need a checkpoint.
+    pub fn has_short_logs(&self) -> bool {
+        self.has(Feature::Buggify) || self.flags.iter().any(|it| it.starts_with("--snapshot-catchup-entries"))
+    }
+
     /// Whether a service of this run uses this port.
     pub fn has_port(&self, port: &str) -> bool {
         self.mix.services.iter().any(|service| service.port == port)

@@ -344,6 +344,11 @@ impl Site {
         if self.states.iter().any(|state| state.clock_offset_ms != 0) {
             incidents::note(Incident::WrongClock, TICK);
         }
+        if self.setup.has_short_logs() {
+            for at in journal::take_installations() {
+                incidents::note_past(Incident::SkippedEntries, sim_env::now() - at);
+            }
+        }
         self.continue_changes()?;
         self.cluster.all().into_iter().try_for_each(|node| self.revive(node))
     }

@@ -94,8 +94,8 @@ pub(crate) async fn flush(session: &mut Session) {
 /// What would undo the pipeline's pops, if their client has had time to leave, and their replies can be withheld.
 fn undoings_of_slow_pops(session: &Session, outcome: &Outcome) -> Vec<Undo> {
     let is_prompt = RoundTime::now().since(session.round) < unsent_pop::PROMPT_MAX;
-    // Invalidations and values that are sent by reference do not lie in the output alone.
-    if is_prompt || session.tracking.is_on || outcome.large_values.is_some() {
+    // Values that are sent by reference do not lie in the output.
+    if is_prompt || outcome.large_values.is_some() {
         return Vec::new();
     }
     pop_in_doubt::undoings(&session.pipeline.commands, session.db, outcome, None)

@@ -68,10 +68,6 @@ pub(crate) fn is_pop(spec: &Spec) -> bool {
 pub(crate) async fn put_back(session: &mut Session) {
     let Some(UnsentPop { source, replies }) = session.unsent_pop.take() else { return };
     planted!(UnsentPopIsLost => return);
-    // Without these replies, the client would take a later one for them.
-    if replies.end != session.out.bytes.len() {
-        return;
-    }
     let undoings = match source {
         Source::Wait(command) => {
             let mut args = Vec::new();
@@ -84,6 +80,7 @@ pub(crate) async fn put_back(session: &mut Session) {
         return;
     }
     reached!("an element goes back because its client has left");
+    // Only messages and invalidations can follow the replies. The close tells a client that still reads that it has missed some.
     session.out.bytes.truncate(replies.start);
     session.is_closing = true;
     // The last one first, which restores their order.

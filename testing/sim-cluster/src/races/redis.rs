@@ -40,6 +40,7 @@ pub fn check(site: &mut Site) -> anyhow::Result<String> {
     leave_while_served(site)?;
     leave_while_popping(site)?;
     leave_behind_a_pop(site)?;
+    leave_while_tracking(site)?;
     leave_without_leader(site)?;
     write_unanswered_while_cut_off(site)?;
     leases::read_after_pause(site, KEYSPACE, &|port, key, value| {
@@ -114,6 +115,30 @@ fn leave_behind_a_pop(site: &Site) -> anyhow::Result<()> {
     sleep(Duration::from_secs(3));
     let lists = [producer.call("lrange late 0 -1")?, producer.call("lrange ready 0 -1")?];
     ensure!(lists == ["job", "a b c"], "after workers with pipelines had left, their lists are {lists:?}");
+    Ok(())
+}
+
+/// Workers that track their lists leave while their pops are in the log. Invalidations follow the replies. One has waited for its job.
+fn leave_while_tracking(site: &Site) -> anyhow::Result<()> {
+    let port = site.cluster.addresses(KEYSPACE)[0];
+    let mut producer = net::redis(port)?;
+    let mut workers = [net::connect(port)?, net::connect(port)?];
+    producer.call("rpush cached a b")?;
+    for worker in &mut workers {
+        worker.write_all(b"hello 3\r\nclient tracking on\r\nllen cached\r\nllen tracked\r\n")?;
+    }
+    workers[0].write_all(b"blpop tracked 0\r\n")?;
+    sleep(5 * ARRIVAL);
+    with_slow_disks(site, &site.cluster.running(), 3 * ARRIVAL, || {
+        producer.send_lines(&["lpush tracked job"])?;
+        workers[1].write_all(b"blpop cached 0\r\n")?;
+        sleep(ARRIVAL);
+        drop(workers);
+        producer.read_text()
+    })?;
+    sleep(Duration::from_secs(3));
+    let lists = [producer.call("lrange tracked 0 -1")?, producer.call("lrange cached 0 -1")?];
+    ensure!(lists == ["job", "a b"], "after workers with tracking had left, their lists are {lists:?}");
     Ok(())
 }
 

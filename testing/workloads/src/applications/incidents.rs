@@ -20,15 +20,17 @@ pub enum Incident {
     Silence(usize),
     /// A wall clock is wrong.
     WrongClock,
+    /// A replica has caught up from a checkpoint, because the harness has had the logs kept short. It has no results of the entries before.
+    SkippedEntries,
     /// Any other fault, by its name.
     Disturbance(&'static str),
 }
 
 impl Incident {
-    /// The fault that an excuse names. `None` if it excuses nothing.
+    /// The fault that an excuse names. `None` if it is no fault.
     pub(super) fn fault(self) -> Option<&'static str> {
         match self {
-            Incident::PlannedStop => None,
+            Incident::PlannedStop | Incident::SkippedEntries => None,
             Incident::Silence(_) => Some("a frozen or dead member"),
             Incident::WrongClock => Some("a wrong clock"),
             Incident::Disturbance(name) => Some(name),
@@ -40,6 +42,12 @@ impl Incident {
 pub fn note(incident: Incident, lasts: Duration) {
     let now = Instant::now();
     lock(&NOTED).push((incident, now..now + lasts));
+}
+
+/// Notes a moment that has passed.
+pub fn note_past(incident: Incident, ago: Duration) {
+    let then = Instant::now() - ago;
+    lock(&NOTED).push((incident, then..then));
 }
 
 /// All so far.

@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{bail, ensure};
 use cluster::redis::Connection;
 use types::sync::lock;
 
@@ -74,12 +74,11 @@ impl Workload for Jobs {
         let lost: Vec<_> = history.acknowledged.iter().filter(|(job, _)| !found.contains(job)).collect();
         for (job, push) in &lost {
             let under_way = push.start..history.latest_reply(push);
-            let fault =
-                incidents::fault_during(&history.incidents, &under_way, AFTERMATH).with_context(|| {
-                    format!(
-                        "job {job} was acknowledged and is lost, although no fault could lose a reply then"
-                    )
-                })?;
+            let fault = incidents::fault_during(&history.incidents, &under_way, AFTERMATH)
+                .or_else(|| history.may_have_skipped_pop(push).then_some("a short log"));
+            let Some(fault) = fault else {
+                bail!("job {job} was acknowledged and is lost, although no fault could lose a reply then");
+            };
             excuses::grant("a job's reply was lost", fault);
         }
         ensure!(
@@ -121,6 +120,16 @@ impl History {
         let popped = self.latest_pop(push);
         let candidates = self.unanswered_pops.iter().filter(|pop| pop.start <= popped);
         candidates.map(|pop| pop.end).fold(popped, Instant::max)
+    }
+
+    /// Whether a replica has skipped entries after the push, during an unanswered pop that can have taken the job.
+    fn may_have_skipped_pop(&self, push: &Range<Instant>) -> bool {
+        let popped = self.latest_pop(push);
+        let is_during_pop =
+            |at: &Instant| self.unanswered_pops.iter().any(|pop| pop.start <= popped && pop.contains(at));
+        self.incidents.iter().any(|(incident, span)| {
+            *incident == Incident::SkippedEntries && span.start > push.start && is_during_pop(&span.start)
+        })
     }
 }
 
@@ -193,5 +202,26 @@ mod tests {
         assert!(!holds(&[], 15..20, &[(15, 16)]), "the pop began after the job had left");
         assert!(!holds(&[], 13..20, &[]), "every pop was answered");
         assert!(!holds(&[0, 1], 13..20, pop), "a job was delivered and is still queued");
+    }
+
+    #[test]
+    fn skipped_entries_excuse_a_lost_job_only_during_a_pop_that_can_have_taken_it() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let holds = |skipped_at: u64, pop: Range<u64>| {
+            let history = History {
+                sent: 2,
+                acknowledged: [(0, at(10)..at(11)), (1, at(12)..at(13))].into(),
+                delivered: vec![(1, at(14))],
+                unanswered_pops: vec![at(pop.start)..at(pop.end)],
+                incidents: vec![(Incident::SkippedEntries, at(skipped_at)..at(skipped_at))],
+                ..History::default()
+            };
+            Jobs::check(&history).is_ok()
+        };
+        assert!(holds(15, 8..16));
+        assert!(!holds(9, 8..16), "the job did not exist yet");
+        assert!(!holds(13, 8..12), "the pop had ended");
+        assert!(!holds(16, 15..17), "the pop began after the job had left");
     }
 }

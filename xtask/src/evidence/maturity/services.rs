@@ -49,10 +49,7 @@ pub const SERVICES: &[Service] = &[
         clients: &["redis-py", "ioredis", "ioredis, with settings", "node-redis", "RQ", "redis-py, a renewed lock", "`CLIENT REPLY OFF`"],
         limits: &["limits/redis"],
         browser_tests: &[],
-        known_faults: &[
-            "A blocking pop has lost its element in a simulated rolling restart, while replicas caught up from checkpoints.",
-            "A blocking pop loses its element if a client with `CLIENT TRACKING` on leaves while the pop commits.",
-        ],
+        known_faults: &[],
     },
     Service {
         name: "memcached",
