@@ -115,6 +115,8 @@ fn apply(data: &mut Data, command: &[&str]) -> anyhow::Result<()> {
         ("SET", [text] | [text, "PXAT", _]) => *value = owned(&[text]),
         ("DEL", []) => value.clear(),
         ("RPUSH", items) => value.extend(owned(items)),
+        // A member has put back what it popped for a client that had left.
+        ("LPUSH", [item]) => value.insert(0, (*item).to_owned()),
         ("LPOP", ["1"]) if !value.is_empty() => drop(value.remove(0)),
         ("SADD", members) => {
             value.extend(owned(members));
