@@ -346,7 +346,10 @@ impl<'c, P: Protocol> Connection<'c, P> {
         let bytes_each = operations.iter().map(value_bytes).sum::<usize>() / operations.len().max(1);
         // The input may hold further writes, which ask for no reply. Their client has not given up in a queue.
         let has_more_input = !self.driver.input().is_empty();
-        let delay = || Delay::of(backend.is_leaderless(), !has_more_input && backend.is_congested());
+        let delay = || match has_more_input {
+            true => Delay::of_required(backend.is_leaderless()),
+            false => Delay::of(backend.is_leaderless(), backend.is_congested()),
+        };
         let awaited_writes = awaited_writes();
         let run = pin!(backend.run(rights, operations, quiet_keys, label, tracing));
         self.driver.watch(bytes_each, awaited_writes > 0).run(run, delay).await.unwrap_or_else(|left| {

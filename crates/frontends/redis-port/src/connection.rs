@@ -314,7 +314,7 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// Runs the pipeline, unless its client leaves while there is no leader, in a long queue, or during a pause.
+    /// Runs the pipeline, unless its client leaves while there is no leader, in a long queue, while it is stuck, or during a pause.
     async fn flush(&mut self) -> Result<(), Gone> {
         let pipeline = &self.session.pipeline;
         self.session.hub.share.spend(pipeline.steps.len(), pipeline.commands.size());
@@ -362,12 +362,18 @@ impl<'a> Connection<'a> {
     async fn unless_abandoned(&mut self, shard: usize, answer: Option<Answer<'_>>) -> Result<(), Gone> {
         let watch = self.driver.watch(bytes_each(&self.session), can_be_abandoned(&self.session));
         let (shards, session) = (self.session.shards.clone(), &mut self.session);
-        // A pop stays in a queue, since it can be put back.
         let is_pop = matches!(&session.pipeline.steps[..], [only] if unsent_pop::is_pop(only.spec));
         let link = shards.link(shard);
-        let delay = || Delay::of(link.leader().is_none(), !is_pop && link.is_congested());
-        // Only the answer tells what a pop at another member's replica has taken. Without a leader, it is dropped before it is in the log.
-        let must_finish = is_pop && link.leader().is_some() && !pop_in_doubt::can_be_watched(session, shard);
+        // Only the answer tells what a pop at another member's replica has taken.
+        let has_pop = session.pipeline.steps.iter().any(|step| unsent_pop::is_pop(step.spec));
+        let needs_answer = has_pop && !pop_in_doubt::can_be_watched(session, shard);
+        // A pop that is alone can run late, since it can be put back.
+        let delay = || match is_pop || needs_answer {
+            true => Delay::of_required(link.leader().is_none()),
+            false => Delay::of(link.leader().is_none(), link.is_congested()),
+        };
+        // Without a leader, it is dropped before it is in the log.
+        let must_finish = is_pop && needs_answer && link.leader().is_some();
         planted!(PopInDoubtIsLost => let must_finish = false);
         let result = {
             let mut run = pin!(async {

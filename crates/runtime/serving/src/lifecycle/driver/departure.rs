@@ -1,4 +1,4 @@
-//! Notices that a client has left while its request waits for a leader or in a long queue, or through a pause of the process.
+//! Notices that a client has left while its request waits for a leader, in a long queue or on a broken link, or through a pause of the process.
 
 use std::future::{pending, poll_fn};
 use std::pin::{Pin, pin};
@@ -25,6 +25,10 @@ const BUSY_GAP: Duration = Duration::from_millis(10);
 /// A client that closes its side after so many silent checks has waited for its reply, and has given up.
 const SILENT_CHECKS_MIN: u32 = 3;
 
+/// After so many checks, about a second, a request that should have been brief is stuck. A link may carry the leader's heartbeats and drop
+/// the request, which would then be sent again long after its client had left.
+const STUCK_CHECKS_MIN: u32 = 20;
+
 /// How much is read in search of the end of the stream.
 const READ_AHEAD_BYTES: usize = 1 << 20;
 
@@ -35,8 +39,11 @@ pub(super) const LARGE_WRITE_BYTES: usize = 64 << 10;
 /// Why a request waits. That decides what its client's close means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delay {
-    /// It is about to be answered. It runs, since a client may close its sending side without waiting.
+    /// It runs, however long that takes.
     None,
+    /// It is about to be answered. It runs, since a client may close its sending side without waiting. If it gets stuck all the same, it is
+    /// dropped if its client has first waited and then closed.
+    Brief,
     /// It is in a long queue. It is dropped if its client has first waited and then closed, or if it is large and has waited as long.
     Queue,
     /// There is no leader, or clients are paused. Any close drops it, or it would run after whatever the client has since done elsewhere.
@@ -49,8 +56,13 @@ impl Delay {
         match (is_leaderless, is_congested) {
             (true, _) => Delay::Indefinite,
             (false, true) => Delay::Queue,
-            (false, false) => Delay::None,
+            (false, false) => Delay::Brief,
         }
+    }
+
+    /// The same for a request that must run for as long as the shard has a leader.
+    pub fn of_required(is_leaderless: bool) -> Delay {
+        if is_leaderless { Delay::Indefinite } else { Delay::None }
     }
 }
 
@@ -270,13 +282,17 @@ impl WatchedSocket {
             return pending().await;
         }
         let mut silent_checks = 0;
-        loop {
+        for checks in 1.. {
             self.next_check().await;
-            if self.read_ahead.is_empty() && delay() == Delay::Queue {
+            let is_queued = delay() == Delay::Queue;
+            // A shared timer can fire at once, and a request that is still brief should not cost a read.
+            let is_slow = checks > 1 && delay() == Delay::Brief;
+            if self.read_ahead.is_empty() && (is_queued || is_slow) {
+                let is_overdue = is_queued || checks >= STUCK_CHECKS_MIN;
                 match unconstrained(self.read_ahead()).now_or_never() {
                     None => silent_checks += 1,
-                    Some(0) if silent_checks >= SILENT_CHECKS_MIN => return,
-                    Some(0) if is_large => silent_checks += 1,
+                    Some(0) if is_overdue && silent_checks >= SILENT_CHECKS_MIN => return,
+                    Some(0) if is_queued && is_large => silent_checks += 1,
                     Some(_) => {}
                 }
             }

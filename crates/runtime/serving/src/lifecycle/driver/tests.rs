@@ -21,7 +21,9 @@ async fn a_request_is_dropped_only_if_its_client_has_given_up() {
     let cases = [
         // The delay, the size of the write, when its client closes, and whether it is dropped.
         (Delay::None, 0, WAITED, false),
-        (Delay::None, LARGE_WRITE_BYTES, Duration::ZERO, false),
+        (Delay::Brief, 0, Duration::ZERO, false),
+        (Delay::Brief, 0, WAITED, true),
+        (Delay::Brief, LARGE_WRITE_BYTES, Duration::ZERO, false),
         (Delay::Queue, 0, Duration::ZERO, false),
         (Delay::Queue, 0, WAITED, true),
         (Delay::Queue, LARGE_WRITE_BYTES, Duration::ZERO, true),
@@ -33,7 +35,7 @@ async fn a_request_is_dropped_only_if_its_client_has_given_up() {
         for can_be_abandoned in [true, false] {
             let tasks = Tasks::default();
             let (mut driver, client) = connect(&tasks, b"");
-            let work = pin!(sleep(SECOND));
+            let work = pin!(sleep(SECOND + WAITED));
             let (result, ()) =
                 tokio::join!(driver.watch(bytes, can_be_abandoned).run(work, || delay), async {
                     sleep(open_for).await;
@@ -44,6 +46,18 @@ async fn a_request_is_dropped_only_if_its_client_has_given_up() {
             assert_eq!(result, expected, "{delay:?}, {bytes} bytes, open for {open_for:?}");
         }
     }
+}
+
+#[sim_test::test]
+async fn a_slow_request_that_is_not_stuck_runs_although_its_client_has_waited_and_closed() {
+    let tasks = Tasks::default();
+    let (mut driver, client) = connect(&tasks, b"");
+    let work = pin!(sleep(2 * WAITED));
+    let (result, ()) = tokio::join!(driver.watch(0, true).run(work, || Delay::Brief), async {
+        sleep(WAITED).await;
+        drop(client);
+    });
+    assert_eq!(result, Ok(()));
 }
 
 #[sim_test::test]
