@@ -11,6 +11,8 @@ use crate::services::MEMORY_ONLY_KEYSPACE;
 use crate::setup::pick;
 use crate::site::{Lane, Site};
 
+const UNVERIFIED: &str = "the last verification of the archive has failed";
+
 /// Cuts the power, and damages the member's journal, or the log or the state of one of its replicas.
 pub fn any_replica(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
     site.lose_power(node, lasts)?;
@@ -46,7 +48,8 @@ pub fn flip_bits(
     site.change(Lane::Members, node, lasts, &[&[Step::Hold, Step::Mend]])
 }
 
-/// Parts of what doctor rightly still reports after a repair, or after a keyspace that skips syncs or has no files has lost writes.
+/// Parts of what doctor rightly still reports after a repair or a disk fault, or after a keyspace that skips syncs or has no files has
+/// lost writes.
 pub fn findings(site: &Site) -> Vec<String> {
     let repaired = site.damaged.into_iter().flat_map(|node| doctor::repaired_damage(site.cluster.name(node)));
     let suspects = site.damaged.into_iter().chain(site.cloned);
@@ -58,5 +61,15 @@ pub fn findings(site: &Site) -> Vec<String> {
     });
     let losses =
         [format!("keyspace {MEMORY_ONLY_KEYSPACE} lost its data"), crate::power_cuts::LOSS_REPORT.to_owned()];
-    repaired.chain(old).chain(losses).collect()
+    let unverified = has_disk_failed_a_verification().then(|| UNVERIFIED.to_owned());
+    repaired.chain(old).chain(losses).chain(unverified).collect()
+}
+
+/// A verification of the archive replays it in the member's data directory. If that disk fails it, the next one is due ten minutes later.
+fn has_disk_failed_a_verification() -> bool {
+    journal::has_line(|line| {
+        line.starts_with("cannot verify the continuous archive")
+            && line.contains("/data/verify")
+            && line.contains("(os error")
+    })
 }

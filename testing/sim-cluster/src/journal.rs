@@ -95,6 +95,11 @@ pub fn has_logged(ip: Ipv4Addr, text: &str) -> bool {
     own.take_while(|(_, _, kind, _)| *kind != Kind::Restart).any(|(.., line)| line.contains(text))
 }
 
+/// Whether any process has logged such a line.
+pub fn has_line(is_wanted: impl Fn(&str) -> bool) -> bool {
+    journal().events.iter().any(|(.., line)| is_wanted(line))
+}
+
 /// The simulated times at which members have installed checkpoints since the last call.
 pub fn take_installations() -> Vec<Duration> {
     std::mem::take(&mut lock(&INSTALLATIONS))
