@@ -67,7 +67,7 @@ pub fn findings(site: &Site) -> Vec<String> {
 
 /// A verification of the archive replays it in the member's data directory. If that disk fails it, the next one is due ten minutes later.
 fn has_disk_failed_a_verification() -> bool {
-    journal::has_line(|line| {
+    journal::has_line_since(Duration::ZERO, |line| {
         line.starts_with("cannot verify the continuous archive")
             && line.contains("/data/verify")
             && line.contains("(os error")

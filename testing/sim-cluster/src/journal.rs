@@ -95,9 +95,9 @@ pub fn has_logged(ip: Ipv4Addr, text: &str) -> bool {
     own.take_while(|(_, _, kind, _)| *kind != Kind::Restart).any(|(.., line)| line.contains(text))
 }
 
-/// Whether any process has logged such a line.
-pub fn has_line(is_wanted: impl Fn(&str) -> bool) -> bool {
-    journal().events.iter().any(|(.., line)| is_wanted(line))
+/// Whether any process has logged such a line since the simulated time `start`.
+pub fn has_line_since(start: Duration, is_wanted: impl Fn(&str) -> bool) -> bool {
+    journal().events.iter().any(|(at, .., line)| Duration::from_nanos(at.0) >= start && is_wanted(line))
 }
 
 /// The simulated times at which members have installed checkpoints since the last call.

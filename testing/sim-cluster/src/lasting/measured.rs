@@ -7,9 +7,11 @@ use operator::symptoms;
 use sim_kernel::network::{Disturbance, NetworkProfile};
 use types::NodeId;
 use types::sync::lock;
+use workloads::excuses;
 
 use super::{KEYSPACES, checks};
 use crate::attrition::{FOR_GOOD, pass};
+use crate::journal;
 use crate::site::{DiskTrouble, Site};
 
 const DELAY: Duration = Duration::from_millis(150);
@@ -103,9 +105,21 @@ fn machine_faults(site: &mut Site) -> anyhow::Result<()> {
     lock(&site.network).clear(loss);
 
     machine.set_out_of_inodes(true);
-    measured::doctor_begins_with(&site.cluster, "0 inodes left")?;
+    lack_of_inodes_is_named(site)?;
     machine.set_out_of_inodes(false);
     Ok(())
+}
+
+/// A member that needs a new file before it has reported the lack cannot go on. Then doctor can say only that it is down.
+fn lack_of_inodes_is_named(site: &Site) -> anyhow::Result<()> {
+    let began = sim_env::now();
+    let named = measured::doctor_begins_with(&site.cluster, "0 inodes left");
+    let is_stop = |line: &str| line.contains("No space left on device") && line.contains("restarting in");
+    if named.is_ok() || !journal::has_line_since(began, is_stop) {
+        return named;
+    }
+    excuses::grant("doctor did not name a lack of inodes", "its member needed a file first");
+    measured::doctor_begins_with(&site.cluster, "does not answer")
 }
 
 /// Disturbs both directions between each pair of members. Returns the key that clears the fault.
