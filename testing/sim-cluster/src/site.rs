@@ -92,6 +92,10 @@ struct State {
     /// Its process has met a failing disk, and so may exit with an error.
     may_fail: bool,
     disk: BTreeMap<u64, DiskTrouble>,
+    /// How long a sync that begins now takes.
+    sync_time: Duration,
+    /// By then, the syncs that began before the last change of `sync_time` have ended.
+    earlier_syncs_end: Duration,
     clock_offset_ms: i64,
 }
 
@@ -296,6 +300,12 @@ impl Site {
         self.update_disk(node);
     }
 
+    /// A sync that has begun on a slow disk stays slow after that fault has ended.
+    pub fn await_slow_syncs(&self) {
+        let end = self.states.iter().map(|state| state.earlier_syncs_end).max().unwrap_or_default();
+        std::thread::sleep(end.saturating_sub(sim_env::now()));
+    }
+
     pub fn shift_clock(&mut self, node: usize, step_ms: i64) {
         self.states[node].clock_offset_ms += step_ms;
         self.machine(node).shift_wall_clock(step_ms.saturating_mul(1_000_000));
@@ -408,7 +418,10 @@ impl Site {
                 DiskTrouble::Hangs => faults.hangs = true,
             }
         }
-        self.states[node].may_fail |= faults.sync_fails || faults.write_fails || faults.room.is_some();
+        let state = &mut self.states[node];
+        state.may_fail |= faults.sync_fails || faults.write_fails || faults.room.is_some();
+        state.earlier_syncs_end = state.earlier_syncs_end.max(sim_env::now() + state.sync_time);
+        state.sync_time = faults.slow;
         self.machine(node).set_disk_faults(faults);
     }
 }

@@ -24,6 +24,8 @@ const JOB: u64 = 1 << 40;
 const SAVED_WITHIN: Duration = Duration::from_secs(3);
 
 pub fn check(site: &mut Site) -> anyhow::Result<String> {
+    // A slow sync can hold up the thread that saves traces.
+    site.await_slow_syncs();
     let victim = site.setup.members - 1;
     let ports = site.cluster.addresses("default");
     let (first, last) = (ports[0], ports[victim]);
