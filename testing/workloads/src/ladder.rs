@@ -78,6 +78,8 @@ impl Ladder {
     ) -> anyhow::Result<Ladder> {
         for keyspace in KEYSPACES {
             admin.insist(&format!("keyspace create {keyspace}"), "already exists")?;
+            // After an attempt that timed out, it can exist without ever having had a leader. The archive has nothing of it until then.
+            eventually(|| admin.run(&format!("get 0 --from-key --keys-only --keyspace {keyspace}")))?;
         }
         let (begun_ms, is_stopped) =
             (await_newer(admin, &destination, now_ms())?, Arc::new(AtomicBool::new(false)));
