@@ -230,6 +230,16 @@ impl Image {
         ends_in_use && synced_sectors().is_some_and(|synced| synced > self.sectors())
     }
 
+    /// Whether a batch begins in `sectors` and ends beyond the file. It would be found if the file grew.
+    pub fn has_batch_beyond_end(&self, mut sectors: std::ops::Range<u64>) -> bool {
+        sectors.any(|at| match self.sector(at) {
+            Sector::Valid(Label { part: Part::Head, index: 0, .. }, content) => {
+                Layout::peek(content).is_ok_and(|(_, layout)| at + layout.total() > self.sectors())
+            }
+            Sector::Valid(..) | Sector::Zero | Sector::Bad => false,
+        })
+    }
+
     /// The length that the file had durably before the batch that begins at `at`, if one does and says so.
     fn synced_sectors(&self, at: u64) -> Option<u64> {
         let Sector::Valid(label @ Label { part: Part::Head, index: 0, .. }, content) = self.sector(at) else {

@@ -71,8 +71,8 @@ pub struct Log<D: Disk> {
     current: u64,
     /// Where the next batch goes in it.
     next_sector: u64,
-    /// Whether that segment was found cut short.
-    is_cut_short: bool,
+    /// Whether that segment was found too short for what it held. If it grew, a lost batch could be found again, in the place of a later one.
+    is_too_short: bool,
     /// Whether that segment was created from a prepared file. It then ends where the file does.
     is_prepared: bool,
     /// Whether the disk has been asked to prepare the segment after it.
@@ -121,7 +121,7 @@ impl<D: Disk> Log<D> {
             segments: BTreeMap::new(),
             current: 1,
             next_sector: HEADER_SECTORS,
-            is_cut_short: false,
+            is_too_short: false,
             is_prepared: false,
             is_next_announced: false,
             chain: Chain::START,

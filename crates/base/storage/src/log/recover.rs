@@ -130,8 +130,10 @@ impl<D: Disk> Log<D> {
         let newest = segments.last().map_or(1, |(number, _)| *number);
         for (number, mut segment) in segments {
             let mut image = Image::load(number, &segment.file, &log.options.buggify)?;
-            log.is_cut_short = number == newest && image.is_cut_short();
             let mut repairs = scan.segment(&image, identity, number == newest)?;
+            let lost_remains = repairs.last.end..repairs.next_sector;
+            log.is_too_short =
+                number == newest && (image.is_cut_short() || image.has_batch_beyond_end(lost_remains));
             if !repairs.erase.is_empty() || buggify!(log.options.buggify, "storage.open.looks_again") {
                 look_again(&image, &segment.file, &log.options.buggify)?;
             }

@@ -275,10 +275,10 @@ impl<D: Disk> Log<D> {
             self.disk.discard_prepared();
             self.is_next_announced = false;
         }
-        let is_cut_short = std::mem::take(&mut self.is_cut_short);
+        let is_too_short = std::mem::take(&mut self.is_too_short);
         let fits = (self.next_sector + sectors) * SECTOR_LEN as u64 <= bytes_max
             && !buggify!(self.options.buggify, "storage.roll.early")
-            && !is_cut_short;
+            && !is_too_short;
         if !fits && self.next_sector > HEADER_SECTORS {
             let number = self.current + 1;
             let bytes = self.growth_bytes();

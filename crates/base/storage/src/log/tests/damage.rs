@@ -358,6 +358,44 @@ fn an_unsynced_tail_costs_no_meta_record_and_the_scrub_accepts_the_next_batch() 
     }
 }
 
+/// A power cut can keep the head of a batch, and lose the growth of the file that the batch needed.
+#[test]
+fn a_lost_batch_that_reaches_beyond_its_file_does_not_replace_a_later_one() {
+    let (whole, name) = (SimDisk::default(), segment::name(1));
+    let (mut log, _) = open_with(&whole, SEGMENT_BYTES).unwrap();
+    let mut heads = Vec::new();
+    for slot in 1..=3 {
+        heads.push(log.next_sector as usize * SECTOR_LEN);
+        log.append(&[LogOp::Put(Slot(slot), Bytes::from(vec![7; 900]).into())]).unwrap();
+        log.sync().unwrap();
+    }
+    // Of the second batch nothing is left. Of the third, the head is left, and the file ends within its records.
+    let mut content = whole.content(&name).unwrap()[..heads[2] + 2 * SECTOR_LEN].to_vec();
+    content[heads[1]..heads[2]].fill(0);
+    content[heads[2] + SECTOR_LEN..].fill(0);
+    let disk = SimDisk::default();
+    let mut file = disk.create(&name).unwrap();
+    file.write_at(0, &content).unwrap();
+    file.sync().unwrap();
+    disk.sync_dir().unwrap();
+
+    let (mut log, recovery) = open_with(&disk, SEGMENT_BYTES).unwrap();
+    assert!(recovery.tail_damaged, "{:?}", recovery.report);
+    let (vote, record) = (Bytes::from_static(b"vote"), Bytes::from_static(b"new"));
+    let repair = [
+        LogOp::TruncateFrom(Slot(1)),
+        LogOp::SetMeta(vote.clone()),
+        LogOp::Put(Slot(1), record.clone().into()),
+    ];
+    log.append(&repair).unwrap();
+    log.sync().unwrap();
+    drop(log);
+
+    let (_, recovery) = open_with(&disk, SEGMENT_BYTES).unwrap();
+    let found = (recovery.meta, recovery.records, recovery.tail_damaged);
+    assert_eq!(found, (SlotState::Ok(vote), vec![SlotState::Ok(record)], false), "{:?}", recovery.report);
+}
+
 /// `CutIsDamage`. Only a cut that leaves no batch cannot be told.
 #[test]
 fn a_file_that_is_cut_short_anywhere_has_a_damaged_tail_or_has_lost_nothing() {
