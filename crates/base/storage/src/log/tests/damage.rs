@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use types::{Rng, Slot, SlotState};
 
-use super::{IDENTITY, Model, open_with, random_ops};
+use super::{IDENTITY, Model, open_with, random_bytes, random_ops};
 use crate::log::sector::SECTOR_LEN;
 use crate::log::{Entry, HEADER_SECTORS, batch, segment};
 use crate::{
@@ -123,6 +123,16 @@ impl Subject {
         self.overwrite(place, &bytes);
         bytes.iter().all(|byte| *byte == 0)
     }
+}
+
+/// A disk whose first segment durably has this content.
+fn disk_with_segment(content: &[u8]) -> SimDisk {
+    let disk = SimDisk::default();
+    let mut file = disk.create(&segment::name(1)).unwrap();
+    file.write_at(0, content).unwrap();
+    file.sync().unwrap();
+    disk.sync_dir().unwrap();
+    disk
 }
 
 fn damaged_slots(recovery: &Recovery) -> BTreeSet<u64> {
@@ -373,11 +383,7 @@ fn a_lost_batch_that_reaches_beyond_its_file_does_not_replace_a_later_one() {
     let mut content = whole.content(&name).unwrap()[..heads[2] + 2 * SECTOR_LEN].to_vec();
     content[heads[1]..heads[2]].fill(0);
     content[heads[2] + SECTOR_LEN..].fill(0);
-    let disk = SimDisk::default();
-    let mut file = disk.create(&name).unwrap();
-    file.write_at(0, &content).unwrap();
-    file.sync().unwrap();
-    disk.sync_dir().unwrap();
+    let disk = disk_with_segment(&content);
 
     let (mut log, recovery) = open_with(&disk, SEGMENT_BYTES).unwrap();
     assert!(recovery.tail_damaged, "{:?}", recovery.report);
@@ -396,6 +402,47 @@ fn a_lost_batch_that_reaches_beyond_its_file_does_not_replace_a_later_one() {
     assert_eq!(found, (SlotState::Ok(vote), vec![SlotState::Ok(record)], false), "{:?}", recovery.report);
 }
 
+/// Of the batches that skipped their sync, any sectors may have reached the disk, and the file may have any of its lengths.
+#[test]
+fn whatever_an_unsynced_tail_has_left_the_batches_after_it_are_found_again() {
+    let name = segment::name(1);
+    let options = || LogOptions { has_unsynced_tail: true, ..LogOptions::with_segment_bytes(32 << 10) };
+    let mut damaged = 0;
+    for seed in 0..400 {
+        let (mut rng, whole) = (Rng::keyed(seed, &[3]), SimDisk::default());
+        let (mut log, _) = Log::open(whole.clone(), IDENTITY, options()).unwrap();
+        let mut ends = Vec::new();
+        for slot in 1..=rng.between(2, 8) {
+            log.append(&[LogOp::Put(Slot(slot), random_bytes(&mut rng, 2000).into())]).unwrap();
+            log.sync().unwrap();
+            ends.push(log.next_sector);
+        }
+        let (synced, sectors) = (ends[0] as usize, rng.between(ends[0], log.next_sector + 2) as usize);
+        let mut content = whole.content(&name).unwrap()[..sectors * SECTOR_LEN].to_vec();
+        let kept_of_ten = rng.between(1, 9);
+        for sector in content.chunks_mut(SECTOR_LEN).skip(synced) {
+            if rng.below(10) >= kept_of_ten {
+                sector.fill(0);
+            }
+        }
+        let disk = disk_with_segment(&content);
+
+        let (mut log, recovery) = Log::open(disk.clone(), IDENTITY, options()).unwrap();
+        damaged += u64::from(recovery.tail_damaged);
+        let mut model = Model::default();
+        let mut ops = vec![LogOp::TruncateFrom(Slot(1)), LogOp::SetMeta(Bytes::from_static(b"vote"))];
+        for _ in 0..3 {
+            model.apply(&ops);
+            log.append(&ops).unwrap();
+            log.sync().unwrap();
+            let (_, found) = open_with(&disk.image(), 32 << 10).unwrap();
+            assert!(Model::of(&found).is_some_and(|it| it == model), "seed {seed}: {:?}", found.report);
+            ops = random_ops(&mut rng, &model);
+        }
+    }
+    assert!(damaged > 100, "{damaged}");
+}
+
 /// `CutIsDamage`. Only a cut that leaves no batch cannot be told.
 #[test]
 fn a_file_that_is_cut_short_anywhere_has_a_damaged_tail_or_has_lost_nothing() {
@@ -411,11 +458,7 @@ fn a_file_that_is_cut_short_anywhere_has_a_damaged_tail_or_has_lost_nothing() {
     }
     let (content, used) = (whole.content(&name).unwrap(), log.next_sector);
     for sectors in HEADER_SECTORS + 1..used + 3 {
-        let disk = SimDisk::default();
-        let mut file = disk.create(&name).unwrap();
-        file.write_at(0, &content[..sectors as usize * SECTOR_LEN]).unwrap();
-        file.sync().unwrap();
-        disk.sync_dir().unwrap();
+        let disk = disk_with_segment(&content[..sectors as usize * SECTOR_LEN]);
         let Ok((_, found)) = open_with(&disk, 64 << 10) else {
             assert!(sectors < 8, "only a log without a whole batch is refused, not one of {sectors} sectors");
             continue;
