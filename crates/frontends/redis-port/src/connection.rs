@@ -372,8 +372,8 @@ impl<'a> Connection<'a> {
             true => Delay::of_required(link.leader().is_none()),
             false => Delay::of(link.leader().is_none(), link.is_congested()),
         };
-        // Without a leader, it is dropped before it is in the log.
-        let must_finish = is_pop && needs_answer && link.leader().is_some();
+        // Also if no leader is known: this member hears of an election later than the host that takes the pop.
+        let must_finish = is_pop && needs_answer;
         planted!(PopInDoubtIsLost => let must_finish = false);
         let result = {
             let mut run = pin!(async {
