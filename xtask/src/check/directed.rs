@@ -22,6 +22,7 @@ const RUNS: &[(Aim, &str)] = &[
     (Aim::Marks, "$sim-cluster --seeds 2 --plain --members 3 --service consul-nodes --service node-names --service consul-api --service agent-api"),
     (Aim::Marks, "$sim-cluster --seeds 2 --plain --members 3 --service lock-races"),
     (Aim::Marks, "$sim-cluster --seeds 2 --plain --members 3 --service subscribers"),
+    (Aim::Marks, "$sim-cluster --seed 1 --plain --members 3 --service old-ids"),
     (Aim::Marks, "$sim-cluster --seeds 4 --members 3 --service sql --service hung-transactions"),
     (Aim::Marks, "$sim-cluster --seeds 4 --members 3 --service overlapping-readers --service transactions --service short-steps"),
     (Aim::Marks, "$sim-cluster --seeds 2 --members 3 --with knobs --with buggify --service scripts --service placed-redis"),

@@ -1,4 +1,5 @@
 //! A subscriber refuses more keys than a member keeps in memory. The leader changes, and an operator discards parked messages.
+//! Then a new leader finds a message in the format of cluster version 3, as a restore can bring it back.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -56,7 +57,25 @@ pub fn check(site: &mut Site) -> anyhow::Result<String> {
     for name in ["mended", "given-up"] {
         admin.insist(&format!("subscription remove raced {name}"), "has no subscription")?;
     }
+    deliver_old_row(site)?;
     Ok(format!("{MESSAGES} messages of refused keys arrived in order under a new leader"))
+}
+
+fn deliver_old_row(site: &Site) -> anyhow::Result<()> {
+    let subscriber = subscribe(site, "late")?;
+    lock(&subscriber).is_mended = true;
+    let position = format!("{:030}", 1);
+    let message = json!({ "id": "old", "destination": { "topic": "raced" }, "body": "7" });
+    let row = json!({ "origin": 1, "position": position, "message": message });
+    let admin = site.admin();
+    eventually(|| admin.run(&format!("put coordinator/v1/outbox/{position} {row} --keyspace system")))?;
+    // The second move is a change of the leader, whichever member has led before.
+    lead(site, 1, "system")?;
+    lead(site, 2, "system")?;
+    until("the subscriber has the message of cluster version 3", || {
+        Ok(lock(&subscriber).taken.contains(&7))
+    })?;
+    admin.insist("subscription remove raced late", "has no subscription").map(drop)
 }
 
 fn subscribe(site: &Site, name: &str) -> anyhow::Result<Arc<Mutex<Subscriber>>> {
