@@ -362,18 +362,16 @@ impl<'a> Connection<'a> {
     async fn unless_abandoned(&mut self, shard: usize, answer: Option<Answer<'_>>) -> Result<(), Gone> {
         let watch = self.driver.watch(bytes_each(&self.session), can_be_abandoned(&self.session));
         let (shards, session) = (self.session.shards.clone(), &mut self.session);
-        let is_pop = matches!(&session.pipeline.steps[..], [only] if unsent_pop::is_pop(only.spec));
+        let is_lone_pop = matches!(&session.pipeline.steps[..], [only] if unsent_pop::is_pop(only.spec));
         let link = shards.link(shard);
-        // Only the answer tells what a pop at another member's replica has taken.
-        let has_pop = session.pipeline.steps.iter().any(|step| unsent_pop::is_pop(step.spec));
-        let needs_answer = has_pop && !pop_in_doubt::can_be_watched(session, shard);
         // A pop that is alone can run late, since it can be put back.
-        let delay = || match is_pop || needs_answer {
+        let delay = || match is_lone_pop {
             true => Delay::of_required(link.leader().is_none()),
             false => Delay::of(link.leader().is_none(), link.is_congested()),
         };
         // Also if no leader is known: this member hears of an election later than the host that takes the pop.
-        let must_finish = is_pop && needs_answer;
+        let must_finish =
+            session.pipeline.steps.iter().any(|step| pop_in_doubt::needs_answer(session, step.spec, shard));
         planted!(PopInDoubtIsLost => let must_finish = false);
         let result = {
             let mut run = pin!(async {

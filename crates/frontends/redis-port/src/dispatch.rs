@@ -20,7 +20,8 @@ use crate::session::{Blocked, ReadTracking, ReplyMode, Session, Watches};
 use crate::sharded::{self, CROSS_SLOT};
 use crate::slow_log::{as_sent, redacted};
 use crate::{
-    commands, invalidations, local_reads, lookahead, recording, replacement, sentinel, subscriber_counts,
+    commands, invalidations, local_reads, lookahead, pop_in_doubt, recording, replacement, sentinel,
+    subscriber_counts,
 };
 
 /// A command that has passed all checks.
@@ -223,6 +224,8 @@ fn needs_attention(session: &Session, Admitted { spec, slot }: Admitted) -> bool
         || subscriber_counts::is_count(spec)
         || is_in_subscriber_mode(session)
         || session.hub.is_paused.load(Ordering::Relaxed)
+        || (!session.pipeline.steps.is_empty()
+            && pop_in_doubt::needs_answer(session, spec, session.pipeline.shard.unwrap_or(0)))
         || (session.shards.is_cluster()
             && (slot.is_none()
                 || session.pipeline.shard.is_some_and(|shard| Some(shard) != shard_of(session, slot))))

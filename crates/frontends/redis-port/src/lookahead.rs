@@ -24,6 +24,7 @@ use sim_hooks::{planted, reached};
 
 use crate::parser::Parser;
 use crate::pipeline::Step;
+use crate::pop_in_doubt::needs_answer;
 use crate::session::{ReplyMode, Session};
 
 /// These bound what is logged in vain when a command does wait.
@@ -49,7 +50,9 @@ pub(crate) fn end_with_select(session: &mut Session, spec: &'static Spec, args: 
 
 /// Adds the first commands of `input` to a sealed pipeline, as far as they may follow its last step.
 pub(crate) fn extend(session: &mut Session, input: &[u8]) {
-    let may_go_on = |last: &Step| last.spec.has(flag::BLOCKING) || last.spec.name == "select";
+    let may_go_on = |last: &Step| {
+        last.spec.name == "select" || (last.spec.has(flag::BLOCKING) && !needs_answer(session, last.spec, 0))
+    };
     if input.is_empty() || !session.pipeline.steps.last().is_some_and(may_go_on) || !is_allowed(session) {
         return;
     }
@@ -118,7 +121,8 @@ fn admitted(session: &Session, args: &[&[u8]]) -> Option<&'static Spec> {
         "select" => true,
         "blpop" | "brpop" | "blmpop" | "bzpopmin" | "bzpopmax" | "bzmpop" => {
             let bytes_max = POPPED_BYTES_MAX.min(buffer_bytes_max() / 2) as u64;
-            session.shards.link(0).local().is_some_and(|shard| shard.reader().used_memory() <= bytes_max)
+            let shard = session.shards.link(0).local().filter(|_| !needs_answer(session, spec, 0));
+            shard.is_some_and(|shard| shard.reader().used_memory() <= bytes_max)
         }
         _ => {
             let mut command = Commands::default();

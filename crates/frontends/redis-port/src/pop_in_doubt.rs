@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use keyspaces::GroupId;
 use redis_machine::args::{database_index, is};
-use redis_machine::{Commands, Cursor, Outcome, table};
+use redis_machine::{Commands, Cursor, Outcome, Spec, table};
 use redis_store::{OutcomeWatch, Outcomes};
 use sim_hooks::{planted, reached};
 
@@ -57,8 +57,14 @@ pub(crate) fn end(session: &mut Session, shard: usize) {
     }
 }
 
+/// Whether `command` is a pop whose outcome only the answer of `shard` would tell. It must be awaited even after its client has left, so it
+/// shares its batch with no other command, which could then run late.
+pub(crate) fn needs_answer(session: &Session, command: &Spec, shard: usize) -> bool {
+    unsent_pop::is_pop(command) && !can_be_watched(session, shard)
+}
+
 /// Whether a pop that is sent to `shard` now can be dropped, and its outcome still be found.
-pub(crate) fn can_be_watched(session: &Session, shard: usize) -> bool {
+fn can_be_watched(session: &Session, shard: usize) -> bool {
     let link = session.shards.link(shard);
     let Some(replica) = link.local() else { return false };
     let last = session.pops_in_doubt.answered_by.get(&link.group());

@@ -169,11 +169,12 @@ fn pop_before_election(
     let mut workers = Vec::new();
     let mut expected = Vec::new();
     for node in nodes {
-        let mut pops = vec![("blpop KEY 0\r\n", "lone")];
-        if *node == leader {
-            pops.push(("brpop KEY 0\r\nblmpop 0 1 KEY right count 2\r\n", "pipelined"));
-        }
-        for (pop, name) in pops {
+        for (pop, name) in [
+            ("blpop KEY 0\r\n", "lone"),
+            ("brpop KEY 0\r\nblmpop 0 1 KEY right count 2\r\n", "pipelined"),
+            ("incr KEY-count\r\nblpop KEY 0\r\n", "after-write"),
+            ("blpop KEY 0\r\nincr KEY-count\r\n", "before-write"),
+        ] {
             let key = format!("{name}-at-{node}-under-{leader}-for-{}", election.as_secs());
             eventually(|| net::redis(ports[*node])?.call(&format!("del {key}")))?;
             let mut worker = net::redis(ports[*node])?;
