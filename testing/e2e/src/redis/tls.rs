@@ -12,12 +12,13 @@ use tls::testing::{Authority, Wish};
 use super::programs;
 use crate::memcached;
 
-const USERS: [&str; 7] = [
+const USERS: [&str; 8] = [
     "user add root:secret",
     "user grant-role root root",
     "user add app:password",
     "role add app",
     "role grant-permission app readwrite app: --prefix --keyspace redis",
+    "role grant-permission app readwrite app: --prefix --keyspace memcached",
     "user grant-role app app",
     "auth enable",
 ];
